@@ -16,6 +16,9 @@ from typing import TYPE_CHECKING
 from redkeep.cli.output import clean, wrapped
 from redkeep.doctor.order import is_outage, is_trouble
 from redkeep.doctor.rules.notchecked import NOT_CHECKED
+from redkeep.messages import joined, tr, tr_in, trn
+from redkeep.messages.columns import left
+from redkeep.messages.translation import translated
 from redkeep.model.finding import Finding, listed
 
 if TYPE_CHECKING:
@@ -23,15 +26,15 @@ if TYPE_CHECKING:
     from redkeep.doctor.rules import CheckResult
     from redkeep.doctor.runrepairs import FixResult
 
-_TITLES = {"error": "ERRORS", "warning": "WARNINGS", "info": "GOOD TO KNOW"}
-_TROUBLE_TITLE = "TROUBLE"
+_TITLES = {"error": tr("ERRORS"), "warning": tr("WARNINGS"), "info": tr("GOOD TO KNOW")}
+_TROUBLE_TITLE = tr("TROUBLE")
 #: Title for findings that come after less severe ones.
-_LAST_TITLE = "WARNINGS TO FIX LAST, because the fixes above need these commands"
+_LAST_TITLE = tr("WARNINGS TO FIX LAST, because the fixes above need these commands")
 #: Titles for findings that are listed without details during an outage.
 _SHORT_TITLES = {
-    "error": "To fix next (details: --json)",
-    "warning": "Not urgent (details: --json)",
-    "info": "Good to know",
+    "error": tr("To fix next (details: --json)"),
+    "warning": tr("Not urgent (details: --json)"),
+    "info": tr("Good to know"),
 }
 #: Indentation of the text after a label such as ``why``.
 _INDENT = " " * 10
@@ -44,11 +47,11 @@ def checked_text(checked: CheckResult) -> str:
     accepted = [f for f in findings if f.severity == "info" and f.why.startswith("Accepted: ")]
     unchecked = [f for f in findings if f.rule == NOT_CHECKED and not f.cause]
     has_outage = any(map(is_outage, findings))
-    heading = f"{checked.report.target}: {_count(checked.servers, 'server')}"
+    heading = f"{checked.report.target}: " + trn("{count} server", "{count} servers", checked.servers)
     if checked.sentinels:
-        heading += f", {_count(checked.sentinels, 'Sentinel')}"
+        heading += ", " + trn("{count} Sentinel", "{count} Sentinels", checked.sentinels)
     if any(name != "here" for name in checked.vantages):
-        heading += f"; reachability as seen from {', '.join(checked.vantages)}"
+        heading += tr("; reachability as seen from {places}", places=joined(", ", checked.vantages))
     parts = [wrapped(heading, "", "    ")]
     titles = dict(_TITLES)
     last_title = ""
@@ -63,34 +66,36 @@ def checked_text(checked: CheckResult) -> str:
             for f in causes
             if trouble or not has_outage or any(map(is_outage, [f, *_effects([f], findings)]))
         ]:
-            parts += [f"\n{title}"] * (title != last_title)
+            parts += [f"\n{translated(title)}"] * (title != last_title)
             parts += _with_consequences(in_detail, findings)
             last_title = title
         if without_details := [f.rule for f in causes if f not in in_detail]:
             parts.append(_short_list(_SHORT_TITLES[severity], without_details))
     if unchecked and not has_outage:
-        reasons = "; ".join(f"{f.subject}: {f.evidence}" for f in unchecked)
-        parts.append(_short_list("Not checked (details: --json)", [reasons]))
+        reasons = joined("; ", (f.subject + ": " + f.evidence for f in unchecked))
+        parts.append(_short_list(tr("Not checked (details: --json)"), [reasons]))
     if accepted and not has_outage:
-        allowed = "Allowed by the deployment file" if checked.health else "Accepted"
-        parts.append(_short_list(f"{allowed} (reasons: --json)", [f.rule for f in accepted]))
+        allowed = tr("Allowed by the deployment file") if checked.health else tr("Accepted")
+        parts.append(
+            _short_list(tr("{allowed} (reasons: --json)", allowed=allowed), [f.rule for f in accepted])
+        )
     if checked.suppressed:
-        parts.append("\nSUPPRESSED by the deployment file")
-        parts += [wrapped(f"{f.rule}  {f.subject}: {why}", "  ", "    ") for f, why in checked.suppressed]
+        parts.append(tr("\nSUPPRESSED by the deployment file"))
+        parts += [wrapped(_name(f) + f": {why}", "  ", "    ") for f, why in checked.suppressed]
     if checked.needs_password and any("redis-cli " in part for part in parts):
-        parts.append("\nBefore you run these commands: export REDISCLI_AUTH='your password'")
-    parts.append(f"\n{_verdict(checked)}")
+        parts.append(tr("\nBefore you run these commands: export REDISCLI_AUTH='your password'"))
+    parts.append("\n" + _verdict(checked))
     if checked.summary:
         parts.append(wrapped(checked.summary, "", "    "))
-    return "\n".join(parts)
+    return "\n".join(map(translated, parts))
 
 
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+def _name(finding: Finding) -> str:
+    return f"{finding.rule}  " + finding.subject
 
 
 def _short_list(title: str, names: Sequence[str]) -> str:
-    return wrapped(f"{title}: {', '.join(dict.fromkeys(names))}", "\n", "    ")
+    return wrapped(title + ": " + joined(", ", dict.fromkeys(names)), "\n", "    ")
 
 
 def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -> Iterator[str]:
@@ -102,7 +107,7 @@ def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -
         last_why = cause.why
         if rules := Counter(f.rule for f in _effects(group, all_findings)):
             names = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
-            yield wrapped(f"This problem causes other findings: {names}", "    ", _INDENT)
+            yield wrapped(tr("This problem causes other findings: {names}", names=names), "    ", _INDENT)
 
 
 def _effects(causes: Sequence[Finding], all_findings: Sequence[Finding]) -> list[Finding]:
@@ -121,9 +126,11 @@ def changes_text(before: CheckResult, now: CheckResult) -> str:
     earlier, current = ([f for f in checked.report.findings if not f.cause] for checked in (before, now))
     new = [f for f in current if key(f) not in map(key, earlier)]
     resolved = [f for f in earlier if key(f) not in map(key, current)]
-    summary = f"{len(new)} new, {len(resolved)} gone" if new or resolved else "no change"
+    summary = (
+        tr("{new} new, {gone} gone", new=len(new), gone=len(resolved)) if new or resolved else tr("no change")
+    )
     lines = [with_time(f"{summary}. {_verdict(now)}"), *map(_finding_text, merge_findings(new))]
-    lines += [wrapped(f"gone: {f.rule}  {f.subject}", "  ", "    ") for f in resolved]
+    lines += [wrapped(tr("gone: {finding}", finding=_name(f)), "  ", "    ") for f in resolved]
     return "\n".join(lines)
 
 
@@ -160,17 +167,19 @@ def _merge_group(group: list[Finding]) -> Finding:
     return replace(
         first,
         subject=listed(f.subject for f in group),
-        evidence=first.evidence if same_evidence else f"{first.evidence}; the others are similar (--json)",
-        fix=first.fix if same_fix else f"{first.fix}\n(repeat for the others)",
+        evidence=first.evidence
+        if same_evidence
+        else tr("{evidence}; the others are similar (--json)", evidence=first.evidence),
+        fix=first.fix if same_fix else tr("{fix}\n(repeat for the others)", fix=first.fix),
     )
 
 
 def _finding_text(finding: Finding) -> str:
-    lines = [wrapped(f"{finding.rule}  {finding.subject}", "  ", "    ")]
-    for label, text in (("seen", finding.evidence), ("why", finding.why)):
+    lines = [wrapped(_name(finding), "  ", "    ")]
+    for label, text in ((tr_in("finding", "seen"), finding.evidence), (tr_in("finding", "why"), finding.why)):
         if text:  # a repeated reason is left empty
             lines.append(wrapped(text, _label(label), _INDENT))
-    prefix = _label("fix")
+    prefix = _label(tr_in("finding", "fix"))
     for line in finding.fix.split("\n"):
         is_command = line.startswith("  ")  # never wrapped, so that it can be copied
         lines.append(prefix + clean(line.strip()) if is_command else wrapped(line, prefix, _INDENT))
@@ -179,7 +188,7 @@ def _finding_text(finding: Finding) -> str:
 
 
 def _label(text: str) -> str:
-    return f"    {text}".ljust(len(_INDENT))
+    return left(f"    {translated(text)}", len(_INDENT))
 
 
 def _verdict(checked: CheckResult) -> str:
@@ -187,18 +196,26 @@ def _verdict(checked: CheckResult) -> str:
     causes = [f for f in checked.report.findings if not f.cause]
     counts = {s: len(merge_findings([f for f in causes if f.severity == s])) for s in ("error", "warning")}
     if not any(counts.values()):
-        return "No errors, no warnings."
-    words = [_count(count, severity) for severity, count in counts.items() if count]
-    return f"{', '.join(words)}. For more about a finding: redkeep explain RULE"
+        return tr("No errors, no warnings.")
+    words = {
+        "error": trn("{count} error", "{count} errors", counts["error"]),
+        "warning": trn("{count} warning", "{count} warnings", counts["warning"]),
+    }
+    found = joined(", ", (words[severity] for severity, count in counts.items() if count))
+    return tr("{found}. For more about a finding: redkeep explain RULE", found=found)
 
 
 def proposed_text(repairs: Sequence[Repair | HostRepair]) -> str:
     """Formats the repairs that ``check --fix`` proposes."""
-    lines = [f"REPAIRS ({len(repairs)})"]
+    lines = [tr("REPAIRS ({count})", count=len(repairs))]
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
         # the line "saved" says how the change survives a restart of the server
-        for label, text in (("why", repair.why), ("run", repair.commands_text), ("saved", repair.how_saved)):
+        for label, text in (
+            (tr_in("finding", "why"), repair.why),
+            (tr_in("finding", "run"), repair.commands_text),
+            (tr_in("finding", "saved"), repair.how_saved),
+        ):
             lines.append(wrapped(text, _label(label), _INDENT))
     return "\n".join(lines)
 
@@ -207,13 +224,15 @@ def fixed_text(fixed: FixResult) -> str:
     """Formats the check after the repairs, and the number of findings that need a manual fix."""
     lines = [checked_text(fixed.checked), ""]
     if fixed.by_apply:
-        lines.append("Redkeep manages this deployment: run redkeep apply to make it match the file.")
+        lines.append(tr("Redkeep manages this deployment: run redkeep apply to make it match the file."))
     elif fixed.steps:
-        lines.append(f"{_count(len(fixed.steps), 'repair')} carried out.")
+        lines.append(trn("{count} repair carried out.", "{count} repairs carried out.", len(fixed.steps)))
     else:
-        lines.append("Nothing here can be fixed automatically.")
+        lines.append(tr("Nothing here can be fixed automatically."))
     if fixed.left == 1:
-        lines.append("1 finding is left to fix by hand: see the fix under the finding.")
+        lines.append(tr("1 finding is left to fix by hand: see the fix under the finding."))
     elif fixed.left:
-        lines.append(f"{fixed.left} findings are left to fix by hand: see the fix under each finding.")
+        lines.append(
+            tr("{count} findings are left to fix by hand: see the fix under each finding.", count=fixed.left)
+        )
     return "\n".join(lines)

@@ -13,6 +13,7 @@ from redkeep.doctor.rules import CheckResult, run_rules
 from redkeep.errors import RefusedError, UsageError, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import host_key_prompt
+from redkeep.messages import tr
 from redkeep.model.checkup import SILENT, TOO_MANY_CLIENTS, UNKNOWN_NAME, Checkup
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.deploymentfile.spec import Spec
@@ -36,17 +37,17 @@ from redkeep.observe.visits import PATIENCE, Visitor, visitor_for
 
 #: Error prefixes with which servers refuse a client, and their meaning.
 _REFUSALS = {
-    "NOAUTH": "a password is needed",
-    "ERR operation not permitted": "a password is needed",
-    "WRONGPASS": "wrong user name or password",
-    "NOPERM": "this user may not run PING and INFO",
-    "DENIED": "protected mode: the server accepts only clients on its own host",
+    "NOAUTH": tr("a password is needed"),
+    "ERR operation not permitted": tr("a password is needed"),
+    "WRONGPASS": tr("wrong user name or password"),
+    "NOPERM": tr("this user may not run PING and INFO"),
+    "DENIED": tr("protected mode: the server accepts only clients on its own host"),
 }
 #: Error prefixes of a server that runs, but serves no client at the moment, and their meaning.
 _NOT_NOW = {
-    "BUSY": "a script blocks the server",
-    "LOADING": "the server is loading its data",
-    TOO_MANY_CLIENTS: "all connections of the server are taken",
+    "BUSY": tr("a script blocks the server"),
+    "LOADING": tr("the server is loading its data"),
+    TOO_MANY_CLIENTS: tr("all connections of the server are taken"),
 }
 
 
@@ -77,8 +78,14 @@ async def examine(
         if names and checkup.sentinels and not names & watched:
             where = ", ".join(n.name for n, _ in checkup.sentinels[:4])
             others = ", ".join(sorted(watched)[:8])
-            what = f"no Sentinel watches {', '.join(names)}"
-            raise UsageError(what, where=where, next=f"they watch {others or 'no primary'}")
+            what = tr("no Sentinel watches {names}", names=", ".join(names))
+            raise UsageError(
+                what,
+                where=where,
+                next=tr("they watch {primaries}", primaries=others)
+                if others
+                else tr("they watch no primary"),
+            )
         result = replace(
             await with_local_facts(checkup, facts_task),
             skipped_hosts=points.skipped_hosts,
@@ -111,36 +118,49 @@ def raise_unreachable(checkup: Checkup) -> None:
     visits = list(checkup.visits.values())
     where = ", ".join(str(a) for a in list(checkup.visits)[:4])
     if withheld := next((v for v in visits if v.login == "withheld"), None):
-        hint = "repeat the command with that option, if you accept the risk"
+        hint = tr("repeat the command with that option, if you accept the risk")
         raise RefusedError(withheld.login_detail, where=where, next=hint)
     denied = (n for n in checkup.nodes if (v := checkup.visit(n)) and v.login == "ok")
     if reply := next(filter(None, (checkup.error_reply(n, "NOPERM") for n in denied)), ""):
-        hint = "use another user, or allow it: ACL SETUSER USER +info"
-        raise WireError(f"this user may not run INFO: {reply}", where=where, next=hint)
+        hint = tr("use another user, or allow it: ACL SETUSER USER +info")
+        raise WireError(tr("this user may not run INFO: {reply}", reply=reply), where=where, next=hint)
     if refused := next((v for v in visits if v.ping.startswith(tuple(_REFUSALS))), None):
         reply = refused.login_detail if refused.login == "refused" else refused.ping
-        hint = "redis://:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
+        hint = tr("redis://:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file")
         if reply.startswith("DENIED"):
-            hint = "run this on the server's host; or set a password there: redis-cli CONFIG SET requirepass PASSWORD"
+            hint = tr(
+                "run this on the server's host; or set a password there: redis-cli CONFIG SET requirepass PASSWORD"
+            )
         meaning = next((m for code, m in _REFUSALS.items() if reply.startswith(code)), _REFUSALS["WRONGPASS"])
         raise WireError(f"{meaning}: {reply}", where=where, next=hint)
     reasons = [n.view.reason for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.reason]
-    reason = reasons[0] if reasons else "an empty reply"
-    advice = "check whether the host is running, and whether a firewall blocks this computer"
+    reason = reasons[0] if reasons else tr("an empty reply")
+    advice = tr("check whether the host is running, and whether a firewall blocks this computer")
     if "connection refused" in reason:
         address = next(iter(checkup.visits), "HOST:PORT")
-        advice = f"no server runs on this port: to see why, run redkeep check {address} --ssh USER@HOST"
+        advice = tr(
+            "no server runs on this port: to see why, run redkeep check {address} --ssh USER@HOST",
+            address=address,
+        )
         if not all(is_loopback(a.host) for a in checkup.visits):
-            advice += (
+            advice += tr(
                 ". If the server listens only on 127.0.0.1, run this command on its host, with that address"
             )
     elif reason == SILENT:
-        advice = "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
-    hint = f"{advice}. If it has replicas, run redkeep check REPLICA:PORT for the next steps"
+        advice = tr(
+            "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
+        )
+    hint = tr(
+        "{advice}. If it has replicas, run redkeep check REPLICA:PORT for the next steps", advice=advice
+    )
     if reason.startswith(UNKNOWN_NAME):
-        hint = "check the spelling of the name, or give an IP address"
+        hint = tr("check the spelling of the name, or give an IP address")
     elif state := next((text for start, text in _NOT_NOW.items() if reason.startswith(start)), ""):
-        hint = f"{state}. For what to do: redkeep check {next(iter(checkup.visits))}"
+        hint = tr(
+            "{state}. For what to do: redkeep check {address}",
+            state=state,
+            address=next(iter(checkup.visits)),
+        )
     raise WireError(reason, where=where, next=hint)
 
 
@@ -213,8 +233,10 @@ async def source_of_file(
     from redkeep.run.removedhosts import contact_removed
 
     if access.machines:
-        hint = "remove --ssh: the deployment file already has the SSH logins"
-        raise UsageError("--ssh is only for servers that Redkeep did not deploy", where=str(file), next=hint)
+        hint = tr("remove --ssh: the deployment file already has the SSH logins")
+        raise UsageError(
+            tr("--ssh is only for servers that Redkeep did not deploy"), where=str(file), next=hint
+        )
     async with (
         open_deployment(spec, file, save_state=False, approve=approve) as deployment,
         contact_removed(deployment) as removed,

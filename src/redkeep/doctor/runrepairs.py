@@ -18,6 +18,7 @@ from redkeep.doctor.rules import CheckResult
 from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.plan import Step
@@ -60,15 +61,21 @@ async def repair(context: RepairContext, step: Step) -> None:
     node = context.inputs.checkup.by_name[planned.node]
     if planned.contains_password and not context.inputs.trusts(node):
         raise RefusedError(
-            "this node is not trusted with a password", where=node.name, next="pass its URL to redkeep check"
+            tr("this node is not trusted with a password"),
+            where=node.name,
+            next=tr("pass its URL to redkeep check"),
         )
     async with _connect(context, node) as client:
         for command, answer in planned.preconditions:
             if text(await client.call(*_resolve_secrets(context, command))) != answer:
                 raise EngineError(
-                    f"{_redacted(command)} no longer returns {answer}: another client is changing this node",
+                    tr(
+                        "{command} no longer returns {answer}: another client is changing this node",
+                        command=_redacted(command),
+                        answer=answer,
+                    ),
                     where=node.name,
-                    next="wait until that client is done, then check again",
+                    next=tr("wait until that client is done, then check again"),
                 )
         try:
             await _send(context, node, client, planned.commands)
@@ -94,10 +101,12 @@ async def _send(
             if isinstance(word, Secret) and (value := context.inputs.resolve(word)):
                 refusal = refusal.replace(value, str(word))
         if command != ("CONFIG", "REWRITE"):
-            what = f"the server refuses {_redacted(command)}: {refusal}"
-            raise EngineError(what, where=node.name, next="fix it by hand")
-        warning = f"set, but not saved in its configuration file: {refusal}; write it there by hand"
-        context.emit(Note(f"warning  {node.name}: {warning}"))
+            what = tr("the server refuses {command}: {refusal}", command=_redacted(command), refusal=refusal)
+            raise EngineError(what, where=node.name, next=tr("fix it by hand"))
+        warning = tr(
+            "set, but not saved in its configuration file: {refusal}; write it there by hand", refusal=refusal
+        )
+        context.emit(Note(tr("warning  {node}: {warning}", node=node.name, warning=warning)))
 
 
 def _resolve_secrets(context: RepairContext, command: ServerCommand) -> list[str]:
@@ -116,10 +125,14 @@ async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
     from_trusted = visit is not None and visit.login == "ok"
     async with context.visitor.connect(node.address, from_trusted) as session:
         if session.client is None:
-            raise WireError(session.visit.detail or "no connection", where=node.name, next="check again")
+            raise WireError(
+                session.visit.detail or tr("no connection"), where=node.name, next=tr("check again")
+            )
         run_id = node.live_view.run_id if node.live_view else ""
         if session.visit.run_id and session.visit.run_id != run_id:
-            raise WireError("a different server answers there now", where=node.name, next="check again")
+            raise WireError(
+                tr("a different server answers there now"), where=node.name, next=tr("check again")
+            )
         yield session.client
 
 
@@ -143,11 +156,20 @@ async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) 
     if planned.undo:
         async with _connect(context, node) as client:
             await _send(context, node, client, planned.undo)
-    state = "the change was reverted" if planned.undo else "the change was kept"
-    hint = "is that address reachable from the other nodes? fix it by hand"
+    state = tr("the change was reverted") if planned.undo else tr("the change was kept")
+    hint = tr("is that address reachable from the other nodes? fix it by hand")
     if unreachable := ", ".join(name for name in names if name not in views):
-        hint = f"{unreachable} does not answer: start it or let this computer connect to it, then run the command again"
-    what = f"no effect within {timeout:.0f} s ({planned.rule}: {planned.why}); {state}"
+        hint = tr(
+            "{unreachable} does not answer: start it or let this computer connect to it, then run the command again",
+            unreachable=unreachable,
+        )
+    what = tr(
+        "no effect within {timeout:.0f} s ({rule}: {why}); {state}",
+        timeout=timeout,
+        rule=planned.rule,
+        why=planned.why,
+        state=state,
+    )
     raise EngineError(what, where=node.name, next=hint)
 
 
@@ -231,14 +253,14 @@ async def fix(
         current = _plan_repairs(checked, checkup, visitor, check_source, emit)
         if unapproved := current.plan.ids - approved:
             show([current.context.repairs[step.id] for step in current.plan if step.id in unapproved])
-            question = f"carry out {len(unapproved)} repair{'s' * (len(unapproved) != 1)}?"
+            question = trn("carry out {count} repair?", "carry out {count} repairs?", len(unapproved))
             if not await approve(Approval("ordinary", question)):
                 what = (
-                    "the remaining repairs were not approved"
+                    tr("the remaining repairs were not approved")
                     if approved
-                    else "nothing was done: the repairs were not approved"
+                    else tr("nothing was done: the repairs were not approved")
                 )
-                raise RefusedError(what, next="redkeep check shows the findings, and changes nothing")
+                raise RefusedError(what, next=tr("redkeep check shows the findings, and changes nothing"))
             approved.update(unapproved)
         return current
 
@@ -249,6 +271,8 @@ async def fix(
             async with check_source.changing() if initial.plan else contextlib.nullcontext():
                 await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
         except StuckError as error:  # its usual hint refers to the journal, but repairs write no journal
-            error.next = "another program undoes or ignores the repair: fix the problem by hand, as redkeep check advises"
+            error.next = tr(
+                "another program undoes or ignores the repair: fix the problem by hand, as redkeep check advises"
+            )
             raise
     return FixResult(checked, tuple(done), initial.context.inputs.checkup.spec is not None)

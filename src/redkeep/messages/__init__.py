@@ -17,6 +17,8 @@ class Message(str):
 
     template = ""
     context = ""
+    #: set only if the translation is not in the catalogue
+    translation = ""
     values: Mapping[str, object] = {}
     parts: tuple[str, ...] = ()
 
@@ -64,6 +66,13 @@ def tr_in(context: str, text: str, /) -> str:
     message = Message(text)
     message.template, message.context = text, context
     return message
+
+
+def with_translation(text: str, translation: str) -> str:
+    """Like ``tr``, for a text from a page. Its translation is on the Chinese page, and not in the catalogue."""
+    message = Message(text)
+    message.template, message.translation = text, translation
+    return _remember(message)
 
 
 def joined(separator: str, texts: Iterable[str]) -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import unicodedata
 
+#: Chinese characters and their punctuation begin at this code point.
+_FIRST_CHINESE = "\u2e80"
 #: A line does not begin with the first of these marks, and does not end with the second.
 _CLOSING, _OPENING = "，。；：、）」』】》”’？！", "（「『【《“‘"
 #: What is kept on one line: a path, a short phrase in Latin letters such as a command, a word, or one other character.
@@ -31,6 +33,15 @@ def left(text: str, columns: int) -> str:
 def right(text: str, columns: int) -> str:
     """``str.rjust`` in columns."""
     return f"{' ' * (columns - width(text))}{text}"
+
+
+def join_lines(lines: list[str]) -> str:
+    """Joins lines with a space, except next to Chinese characters and punctuation."""
+    text = ""
+    for line in filter(None, (line.strip() for line in lines)):
+        needs_space = text and text[-1] < _FIRST_CHINESE and line[0] < _FIRST_CHINESE
+        text += f" {line}" if needs_space else line
+    return text
 
 
 def wrap_wide(text: str, columns: int, first: str = "", rest: str = "") -> list[str]:

@@ -51,7 +51,9 @@ def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
     if text.parts:
         return _join([(_translate(part, entries, limit), part) for part in text.parts])
     template = text.template.strip()
-    translation = entries.get(f"{text.context}\x04{template}" if text.context else template)
+    translation = text.translation or entries.get(
+        f"{text.context}\x04{template}" if text.context else template
+    )
     if not translation:
         return text
     try:

@@ -25,6 +25,7 @@ from redkeep.cli.options import (
 from redkeep.cli.output import err, out, show, show_error
 from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.doctor.check import CheckSource
@@ -81,13 +82,13 @@ def check(
     """
     conflict = ""
     if targets and file is not None:
-        conflict = "a target and a deployment file cannot be combined"
+        conflict = tr("a target and a deployment file cannot be combined")
     elif watch and fix:
-        conflict = "--fix and --watch cannot be combined"
+        conflict = tr("--fix and --watch cannot be combined")
     elif watch and json:
-        conflict = "--json and --watch cannot be combined"
+        conflict = tr("--json and --watch cannot be combined")
     if conflict:
-        raise UsageError(conflict, where="redkeep check", next="remove one of them")
+        raise UsageError(conflict, where="redkeep check", next=tr("remove one of them"))
     file = file or default_file()
     access = replace(access, vantages=tuple(from_ or ()), machines=tuple(ssh or ()))
     if not targets:

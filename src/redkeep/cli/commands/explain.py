@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import sys
-import unicodedata
-from collections.abc import Iterator
+import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,23 +17,23 @@ from redkeep.cli.options import (
     OptionalFileOption,
     with_login_options,
 )
-from redkeep.cli.output import WIDTH, clean, out, out_json, show
+from redkeep.cli.output import WIDTH, clean, out_json, out_verbatim
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
+from redkeep.messages.columns import wrap_wide
+from redkeep.messages.translation import translated
 
 if TYPE_CHECKING:
     from redkeep.doctor.explain.explain import Page
     from redkeep.doctor.explain.figures import Figures
     from redkeep.model.targets import Access
 
-_FOOTERS = {
-    "en": "redkeep explain NAME shows a page. Before you use its commands, set REDISCLI_AUTH\n"
+_FOOTER = tr(
+    "redkeep explain NAME shows a page. Before you use its commands, set REDISCLI_AUTH\n"
     "to the password. Add --user and --tls if your servers need them.\n"
-    "With valkey-cli, the variable is VALKEYCLI_AUTH.",
-    "zh": "redkeep explain NAME 显示对应页面。执行页面中的命令之前，先把密码写入环境变量\n"
-    "REDISCLI_AUTH，需要时加上 --user 和 --tls。使用 valkey-cli 时，变量名是\n"
-    "VALKEYCLI_AUTH。",
-}
+    "With valkey-cli, the variable is VALKEYCLI_AUTH."
+)
 
 
 @with_login_options()
@@ -74,7 +73,10 @@ def explain(
         }
         width = max(len(p.topic) for p in all_pages) + 2
         rows = [_wrap(p.summary, p.topic.ljust(width)) for p in all_pages]
-        show(document, json, lambda _: "\n".join([*rows, "", _FOOTERS[page_language]]))
+        if json:
+            out_json(document)
+        else:
+            out_verbatim("\n".join([*rows, "", translated(_FOOTER, page_language)]))
         return
     topic_page = page(rule, page_language)
     figures = None
@@ -86,7 +88,7 @@ def explain(
         _print_styled(topic_page, _figures_text(figures))
     else:
         page_text = f"{topic_page.note}\n\n{topic_page.text}" if topic_page.note else topic_page.text
-        out(page_text + (f"\n{_figures_text(figures)}" if figures else ""))
+        out_verbatim(page_text + (f"\n{_figures_text(figures)}" if figures else ""))
 
 
 def _figures(topic: str, target: str | None, file: Path | None, access: Access, lang: str) -> Figures:
@@ -100,7 +102,7 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
     figures.check_topic(topic)
     if target is not None and file is not None:
         where = f"{target}, -f {file}"
-        raise UsageError("two deployments were given", where=where, next="remove one of them")
+        raise UsageError(tr("two deployments were given"), where=where, next=tr("remove one of them"))
     if target is not None and not _is_path(target):
         targets = parse_targets([target])
         return run(lambda approve, emit: figures.of_targets(topic, targets, access, lang))
@@ -132,33 +134,16 @@ def _figures_text(figures: Figures | None) -> str:
 
 def _wrap(text: str, prefix: str = "") -> str:
     """Wraps text. ``prefix`` starts the first line, and the others are indented. Chinese characters count double."""
-    lines = [""]
-    for word in _words(text):
-        columns = sum(2 if _is_wide(character) else 1 for character in lines[-1] + word.rstrip())
-        if lines[-1] and len(prefix) + columns > WIDTH:
-            lines.append("")
-        lines[-1] += word
-    return prefix + ("\n" + " " * len(prefix)).join(line.rstrip() for line in lines)
-
-
-def _words(text: str) -> Iterator[str]:
-    """Yields unbreakable units: a word with its trailing space, or one Chinese character.
-
-    Closing punctuation stays with the preceding unit.
-    """
-    word = ""
-    for character in text:
-        can_break = word and (word[-1] == " " or _is_wide(word[-1]) or _is_wide(character))
-        is_closing_punctuation = character in "，。；：、）」”？！" and not word.endswith(" ")
-        if can_break and not is_closing_punctuation:
-            yield word
-            word = ""
-        word += character
-    yield word
-
-
-def _is_wide(character: str) -> bool:
-    return unicodedata.east_asian_width(character) in ("W", "F")
+    if text.isascii():
+        return textwrap.fill(
+            text,
+            WIDTH,
+            initial_indent=prefix,
+            subsequent_indent=" " * len(prefix),
+            break_long_words=False,
+            break_on_hyphens=False,
+        )
+    return "\n".join(wrap_wide(text, WIDTH, prefix, " " * len(prefix)))
 
 
 def _print_styled(page: Page, figures: str) -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from redkeep.doctor.check import CheckSource, raise_unreachable
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.failovers import timeline
 from redkeep.model.finding import by_key, listed
@@ -41,7 +42,7 @@ def _missing(checkup: Checkup) -> Iterator[str]:
         if isinstance(node.view, Unreachable):
             reasons.append((node.view.reason, node))
         elif node.host not in checkup.hosts:
-            reasons.append(("crashes are only in the logs on the host. Add --ssh USER@HOST", node))
+            reasons.append((tr("crashes are only in the logs on the host. Add --ssh USER@HOST"), node))
         else:
-            reasons.append(("no readable log file or journal was found (logfile)", node))
+            reasons.append((tr("no readable log file or journal was found (logfile)"), node))
     yield from (f"{listed(nodes)}: {reason}" for reason, nodes in by_key(reasons).items())

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from redkeep.doctor.check import examine_adopted, raise_unreachable, source_of_file
 from redkeep.errors import WireError
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
@@ -43,7 +44,9 @@ async def adopted_status(spec: Spec, file: Path, access: Access, approve: Approv
     nodes = tuple(_node_status(checkup, n) for n in checkup.nodes)
     managed = [n.name for n, v in checkup.answering if deployment_of(v.info.get("config_file", ""))]
     unmanaged = [n.name for n, _ in checkup.answering if n.name not in managed]
-    hint = f"redkeep apply was interrupted; run it again to take over {listed(unmanaged)}"
+    hint = tr(
+        "redkeep apply was interrupted; run it again to take over {unmanaged}", unmanaged=listed(unmanaged)
+    )
     suggestions = (*([hint] if managed and unmanaged else []), *_past_trouble(checkup))
     engine = engines.most_common(1)[0][0]
     return Status(spec.name, spec.mode, engine, _health(spec, checkup), nodes, suggestions=suggestions)
@@ -52,10 +55,14 @@ async def adopted_status(spec: Spec, file: Path, access: Access, approve: Approv
 def _past_trouble(checkup: Checkup) -> Iterator[str]:
     """The state is that of this moment, so servers that crash and come back look healthy."""
     if crashed := [node for node in checkup.nodes if deaths(checkup, node)]:
-        yield f"{listed(crashed)} crashed or was killed in the last day: see redkeep check"
+        yield tr(
+            "{crashed} crashed or was killed in the last day: see redkeep check", crashed=listed(crashed)
+        )
     starts = (unexplained_start(checkup, node) for node, _ in checkup.servers if node not in crashed)
     if recent := [s for s in starts if s and "loaded" in s.text and seconds_ago(checkup, s) < _RECENT_S]:
-        yield f"{listed(s.subject for s in recent)} restarted in the last hour: see redkeep log"
+        yield tr(
+            "{recent} restarted in the last hour: see redkeep log", recent=listed(s.subject for s in recent)
+        )
 
 
 def _node_status(checkup: Checkup, node: Node) -> NodeStatus:

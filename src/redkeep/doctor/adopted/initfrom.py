@@ -11,6 +11,7 @@ from typing import get_args
 from redkeep.doctor.check import examine, raise_unreachable, without_wrong_guesses
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup, sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
@@ -56,7 +57,7 @@ async def generate_deployment_file(targets: Sequence[Target], access: Access) ->
         load(text, "redkeep.yaml")
     except SpecError as error:
         raise UsageError(
-            f"a deployment file cannot describe these servers: {error.what}",
+            tr("a deployment file cannot describe these servers: {what}", what=error.what),
             where=", ".join(map(str, targets)),
             next=error.next,
         ) from None
@@ -72,10 +73,11 @@ def _obstacle(checkup: Checkup) -> str:
             source = (
                 f"{'rediss' if tls else 'redis'}://{next((n for n, _ in checkup.primaries), node).address}"
             )
-            return (
-                f"Redkeep cannot take over {node.name}: {'; '.join(reasons)}. To have Redkeep operate the data, "
-                + migrate_instead(source)
-            )
+            return tr(
+                "Redkeep cannot take over {node}: {reasons}. To have Redkeep operate the data, ",
+                node=node.name,
+                reasons="; ".join(reasons),
+            ) + migrate_instead(source)
     return ""
 
 
@@ -87,10 +89,12 @@ def _refuse_managed(checkup: Checkup) -> None:
     for node, view in checkup.answering:
         if name := deployment_of(view.info.get("config_file", "")):
             raise RefusedError(
-                f"Redkeep created these servers; they belong to its deployment {name}",
+                tr("Redkeep created these servers; they belong to its deployment {name}", name=name),
                 where=f"{node.name}: {view.info['config_file']}",
-                next="use the deployment file of that deployment. If it is lost, or the deployment was released: "
-                "redkeep explain second-computer",
+                next=tr(
+                    "use the deployment file of that deployment. If it is lost, or the deployment was released: "
+                    "redkeep explain second-computer"
+                ),
             )
 
 

@@ -11,6 +11,8 @@ from importlib.resources import files
 from typing import Any, Final
 
 from redkeep.errors import UsageError
+from redkeep.messages import joined, tr
+from redkeep.messages.columns import join_lines
 from redkeep.messages.language import language as terminal_language
 from redkeep.model.values import Value
 
@@ -19,8 +21,6 @@ LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文�
 _ENGLISH = "en"
 #: A name that a release accepted -> the page.
 _ALIASES = {"recover": "second-computer"}
-#: Chinese characters and their punctuation begin at this code point.
-_FIRST_CHINESE = "\u2e80"
 
 
 class Page(Value):
@@ -53,11 +53,13 @@ def page(topic: str, lang: str = _ENGLISH) -> Page:
     if wanted not in known:
         similar_topics = difflib.get_close_matches(wanted, known, n=3, cutoff=0.6)
         hint = (
-            f"did you mean {' or '.join(similar_topics)}?"
+            tr("did you mean {names}?", names=joined(" " + tr("or") + " ", similar_topics))
             if similar_topics
-            else "redkeep explain lists the pages"
+            else tr("redkeep explain lists the pages")
         )
-        raise UsageError(f"there is no page about {topic!r}", where="redkeep explain", next=hint)
+        raise UsageError(
+            tr("there is no page about {topic!r}", topic=topic), where="redkeep explain", next=hint
+        )
     return _page(wanted, lang)
 
 
@@ -75,18 +77,11 @@ def language(wanted: str | None) -> str:
     if wanted is None:
         return terminal_language()
     if wanted not in LANGUAGES:
-        hint = f"one of {', '.join(LANGUAGES)}"
-        raise UsageError(f"no pages in {wanted!r}", where="redkeep explain --lang", next=hint)
+        hint = tr("one of {languages}", languages=", ".join(LANGUAGES))
+        raise UsageError(
+            tr("no pages in {wanted!r}", wanted=wanted), where="redkeep explain --lang", next=hint
+        )
     return wanted
-
-
-def join_lines(lines: list[str]) -> str:
-    """Joins lines with a space, except next to Chinese characters and punctuation."""
-    joined = ""
-    for line in filter(None, (line.strip() for line in lines)):
-        needs_space = joined and joined[-1] < _FIRST_CHINESE and line[0] < _FIRST_CHINESE
-        joined += f" {line}" if needs_space else line
-    return joined
 
 
 def _page(topic: str, lang: str) -> Page:

@@ -19,6 +19,7 @@ from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_add
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.timeouts import node_timeout_ms
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
 from redkeep.model.privateranges import is_loopback
@@ -59,7 +60,7 @@ def _repair_replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Re
         yield Repair(
             rule_for_address(Address(announced, port)),
             node.name,
-            f"announce {ip} instead of {announced}, which others cannot use",
+            tr("announce {ip} instead of {announced}, which others cannot use", ip=ip, announced=announced),
             (*commands, _RECONNECT) if primary else commands,
             how_saved,
             confirmation=LinkUp(node.name, primary.name, Address(ip, port), tuple(sentinels))
@@ -68,14 +69,18 @@ def _repair_replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Re
             undo=(*undo, _RECONNECT) if primary else undo,
         )
     elif announcing_peers(checkup, node):
-        why = f"announce {ip} as its replica address, as the others do"
+        why = tr("announce {ip} as its replica address, as the others do", ip=ip)
         yield Repair("announce-differs", node.name, why, commands, how_saved)
     elif configured and view.link_up and primary and primary.live_view:
         wanted = Address(configured, port)
         if wanted not in [replica.address for replica in primary.live_view.replicas]:
             why, how_saved = (
-                f"reconnect to {primary.name} and announce {configured}",
-                "no setting changes",
+                tr(
+                    "reconnect to {primary} and announce {configured}",
+                    primary=primary.name,
+                    configured=configured,
+                ),
+                tr("no setting changes"),
             )
             confirmation = LinkUp(node.name, primary.name, wanted)
             yield Repair(
@@ -100,7 +105,7 @@ def repair_sentinels(inputs: RepairInput) -> Repairs:
         yield Repair(
             rule_for_address(unusable),
             node.name,
-            f"announce {ip} instead of {unusable.host}, which other nodes cannot use",
+            tr("announce {ip} instead of {host}, which other nodes cannot use", ip=ip, host=unusable.host),
             (("SENTINEL", "CONFIG", "SET", "announce-ip", ip),),
             SAVED_BY_SENTINEL,
             confirmation=AddressListed(Address(ip, unusable.port), listing) if listing else None,
@@ -143,7 +148,7 @@ def _repair_cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: s
     yield Repair(
         rule_for_address(unusable),
         node.name,
-        f"announce {ip} instead of {unusable.host}, which clients cannot use",
+        tr("announce {ip} instead of {host}, which clients cannot use", ip=ip, host=unusable.host),
         commands,
         how_saved,
         stage="settings" if client_only else "in-turn",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from redkeep.doctor.repairs.repair import SAVED_IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.doctor.rulehelpers.dataloss import forget_risk
+from redkeep.messages import tr
 from redkeep.model.checkup import Node
 
 
@@ -26,7 +27,12 @@ def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) 
         return
     cancel: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
-    why = f"slot {slot} stays with {source.name}: {target.name} has no keys in this slot"
+    why = tr(
+        "slot {slot} stays with {source}: {target} has no keys in this slot",
+        slot=slot,
+        source=source.name,
+        target=target.name,
+    )
     if migrating_to is not None:
         preconditions = ((count, str(keys)),)
         yield Repair(
@@ -55,6 +61,6 @@ def forget_node(cluster: Cluster, node_id: str, inputs: RepairInput) -> Repairs:
     is_gone = all(line.flags & flags_of_gone_node and "handshake" not in line.flags for _, line in lines)
     if is_gone and not forget_risk(cluster, node_id):
         command: ServerCommand = ("CLUSTER", "FORGET", node_id)
-        why = f"make all nodes forget {node_id[:12]}, which is gone"
+        why = tr("make all nodes forget {node_id}, which is gone", node_id=node_id[:12])
         for node, _ in lines:
             yield Repair("node-stale", node.name, why, (command,), SAVED_IN_NODES_CONF, stage="remove")

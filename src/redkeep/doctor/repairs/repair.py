@@ -10,6 +10,7 @@ from typing import Literal
 from redkeep.doctor.repairs.conditions import Condition
 from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, replication_login, sentinel_setting
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
@@ -139,8 +140,8 @@ class RepairInput(Value):
         return login.password if login else ""
 
 
-SAVED_BY_SENTINEL = "the Sentinel saves the change in its configuration file"
-SAVED_IN_NODES_CONF = "the node saves the change in its nodes.conf"
+SAVED_BY_SENTINEL = tr("the Sentinel saves the change in its configuration file")
+SAVED_IN_NODES_CONF = tr("the node saves the change in its nodes.conf")
 
 
 def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
@@ -150,8 +151,12 @@ def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerComman
     """
     commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
     if file := node.info.get("config_file"):
-        return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes the change into {file}"
-    how_saved = "until the next restart only: the server has no configuration file, so add the setting to its start command"
+        return (*commands, ("CONFIG", "REWRITE")), tr(
+            "CONFIG REWRITE writes the change into {file}", file=file
+        )
+    how_saved = tr(
+        "until the next restart only: the server has no configuration file, so add the setting to its start command"
+    )
     return commands, how_saved
 
 
@@ -167,7 +172,7 @@ class HostRepair(Value):
     commands_text: str
     #: the SSH login that the user gave; empty for the operator's computer
     login: str = ""
-    how_saved: str = "a file in /etc applies the change again at every boot"
+    how_saved: str = tr("a file in /etc applies the change again at every boot")
 
     @property
     def script(self) -> str:

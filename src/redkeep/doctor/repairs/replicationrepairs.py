@@ -14,6 +14,7 @@ from redkeep.doctor.repairs.repair import (
 )
 from redkeep.doctor.rulehelpers.logins import RefusedSentinel, replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
+from redkeep.messages import tr
 from redkeep.model.checkup import Node
 
 
@@ -21,7 +22,7 @@ def repair_primary_login(primary: Node, inputs: RepairInput) -> Repairs:
     """After a failover, a primary becomes a replica and must log in. Gives it a login that its current replicas accept."""
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, primary, replicas, accepted_by=replicas):
-        why = "let it log in to the next primary, with the login that its replicas use"
+        why = tr("let it log in to the next primary, with the login that its replicas use")
         yield Repair("primary-cannot-rejoin", primary.name, why, *change)
 
 
@@ -29,7 +30,7 @@ def repair_replica_login(replica: Node, primary: Node, inputs: RepairInput) -> R
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, replica, replicas, accepted_by=[primary]):
         confirmation = None if replica.cluster else LinkUp(replica.name, primary.name)
-        why = f"let it log in to its primary {primary.name}"
+        why = tr("let it log in to its primary {primary}", primary=primary.name)
         yield Repair("replication-auth", replica.name, why, *change, confirmation=confirmation)
 
 
@@ -60,7 +61,7 @@ def _change_login(
 def repair_sentinel_login(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
     if inputs.given_password_accepted_by(refused.server) and inputs.trusts(refused.sentinel):
         command: ServerCommand = ("SENTINEL", "SET", refused.name, "auth-pass", Secret("given"))
-        why = f"let it log in to the servers of {refused.name}"
+        why = tr("let it log in to the servers of {refused}", refused=refused.name)
         yield Repair("replication-auth", refused.sentinel.name, why, (command,), SAVED_BY_SENTINEL)
 
 
@@ -78,6 +79,6 @@ def save_replicaof(node: Node, inputs: RepairInput) -> Repairs:
         and inputs.trusts(primary)
         and not any(setting_differences(node))
     ):
-        why = f"keep it a replica of {view.primary} after a restart"
-        how_saved = f"CONFIG REWRITE writes the change into {node.process.config_file}"
+        why = tr("keep it a replica of {primary} after a restart", primary=view.primary)
+        how_saved = tr("CONFIG REWRITE writes the change into {file}", file=node.process.config_file)
         yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), how_saved)

@@ -18,6 +18,7 @@ from redkeep.doctor.rulehelpers.dataloss import might_come_back, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
 from redkeep.doctor.rulehelpers.sentinelfixes import ENTRY_SETTINGS
 from redkeep.doctor.rulehelpers.sentinelgroups import MIN_SENTINELS, SentinelGroup, peer_node, stale_peers
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 
@@ -40,7 +41,7 @@ def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Rep
         yield Repair(
             "sentinel-ghost",
             node.name,
-            f"forget {', '.join(sorted(gone))} and rediscover the running nodes",
+            tr("forget {gone} and rediscover the running nodes", gone=", ".join(sorted(gone))),
             (("SENTINEL", "RESET", entry.name),),
             SAVED_BY_SENTINEL,
             stage="in-turn",
@@ -85,7 +86,7 @@ def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: Repai
     if any(_needs_reset(checkup, entry) for _, entry in checkup.monitored if entry.name == group.name):
         return
     command: ServerCommand = ("SENTINEL", "SET", group.name, "quorum", str(group.majority))
-    why = f"{group.majority} of {len(group.voters)} Sentinels must agree"
+    why = tr("{majority} of {count} Sentinels must agree", majority=group.majority, count=len(group.voters))
     for node in nodes:
         yield Repair(rule, node.name, why, (command,), SAVED_BY_SENTINEL)
 
@@ -125,7 +126,11 @@ def monitor_usable_address(inputs: RepairInput) -> Repairs:
         yield Repair(
             rule_for_address(entry.address),
             node.name,
-            f"watch {usable} instead of {entry.address}, and advertise it to clients",
+            tr(
+                "watch {usable} instead of {address}, and advertise it to clients",
+                usable=usable,
+                address=entry.address,
+            ),
             _monitor_again_commands(entry, usable, login),
             SAVED_BY_SENTINEL,
             stage="in-turn",

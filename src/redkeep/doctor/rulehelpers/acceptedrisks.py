@@ -12,6 +12,7 @@ from redkeep.doctor.rulehelpers.timeouts import (
     MIN_CLUSTER_DETECTION_MS,
     MIN_SENTINEL_DETECTION_MS,
 )
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -21,26 +22,37 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     """Returns why the deployment file accepts the findings of this rule; empty if it does not."""
     if spec is None:
         return ""
-    file = "the deployment file"
+    file = tr("the deployment file")
     # Each of these texts is empty if its reason does not apply.
-    risk_accepted = f"{file} says accept_risk: true" if spec.accept_risk else ""
-    one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk_accepted
-    one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk_accepted
-    failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
+    risk_accepted = tr("{file} says accept_risk: true", file=file) if spec.accept_risk else ""
+    one_host = tr("{file} has one host", file=file) if len(spec.hosts) == 1 else risk_accepted
+    one_zone = (
+        tr("{file} has one zone", file=file)
+        if len({host.zone for host in spec.hosts}) == 1
+        else risk_accepted
+    )
+    failover, detection_ms = (
+        tr("{file} says failover: {failover}", file=file, failover=spec.failover),
+        spec.timing.detection_ms,
+    )
     shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
-    no_persistence = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
-    no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
-    restricted = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk_accepted
-    exposure_accepted = f"{file} says tls: false" if spec.tls is False else restricted
+    no_persistence = tr("{file} says persistence: none", file=file) if not (spec.rdb or spec.aof) else ""
+    no_password = tr("{file} says auth: none, with allow_from", file=file) if spec.auth == "none" else ""
+    restricted = (
+        tr("{file} limits who may connect (allow_from)", file=file) if spec.allow_from else risk_accepted
+    )
+    exposure_accepted = tr("{file} says tls: false", file=file) if spec.tls is False else restricted
     local_only = (
-        f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
+        tr("{file} says hosts: [local], and apply does not change this computer", file=file)
+        if spec.is_local
+        else ""
     )
     return {
         "colocated-replica": one_host,
-        "host-majority": f"{file} has two hosts" if len(spec.hosts) == 2 else one_host,
+        "host-majority": tr("{file} has two hosts", file=file) if len(spec.hosts) == 2 else one_host,
         "zone-majority": one_zone,
         "sentinels-too-few": one_host,
-        "no-replica": f"{file} says replicas: 0" if spec.replicas == 0 else "",
+        "no-replica": tr("{file} says replicas: 0", file=file) if spec.replicas == 0 else "",
         "failover-slow": failover if detection_ms > MAX_DETECTION_MS else "",
         "failover-hair-trigger": failover if detection_ms < shortest_ms else "",
         "empty-restart-wipe": no_persistence,
@@ -49,7 +61,7 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "protected-mode-off": no_password,
         "public-exposure": exposure_accepted,
         "bus-exposed": exposure_accepted,
-        "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
+        "maxmemory-unset": "" if spec.maxmemory else tr("{file} sets no maxmemory", file=file),
         **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), local_only),
         **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), local_only),
     }.get(rule, "")

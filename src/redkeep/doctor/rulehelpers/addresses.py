@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.privateranges import is_loopback
 from redkeep.observe.advertised import advertised_addresses
@@ -79,4 +80,4 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
 
 def address_suffix(node: Node) -> str:
     """Returns " at ADDRESS", unless the node's name is its address."""
-    return "" if node.name == str(node.address) else f" at {node.address}"
+    return "" if node.name == str(node.address) else tr(" at {address}", address=node.address)

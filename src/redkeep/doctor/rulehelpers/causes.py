@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Finding
 
@@ -146,9 +147,11 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
         """Also adds the fix for a NOREPLICAS error to its cause, because the report hides the fixes of effects."""
         cause, why, fix = cause_of(finding), finding.why, finding.fix
         for refusal in (f for f, its_cause in noreplicas_errors if its_cause is finding):
-            why = f"{refusal.subject} refuses all writes (NOREPLICAS). {why}"
+            why = tr("{subject} refuses all writes (NOREPLICAS). {why}", subject=refusal.subject, why=why)
             if finding.rule != "replication-auth":  # that rule's own fix restores the link at once
-                fix += "\nto accept writes with fewer copies until then:\n" + refusal.fix.partition("\n")[2]
+                fix += (
+                    tr("\nto accept writes with fewer copies until then:\n") + refusal.fix.partition("\n")[2]
+                )
         return replace(finding, why=why, fix=fix, cause=f"{cause.rule} {cause.subject}" if cause else "")
 
     return [with_cause(f) for f in findings]

@@ -12,6 +12,7 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command, tls_option
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY, remedy_fix
 from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.slots import SLOTS, to_ranges
@@ -70,27 +71,34 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     suggested only if no other server might have those keys.
     """
     if len(clusters(checkup)) > 1:
-        return "first check which nodes belong together (see foreign-node): they might have the keys of these slots"
+        return tr(
+            "first check which nodes belong together (see foreign-node): they might have the keys of these slots"
+        )
     first = cluster.first_node
     if len(cluster.reports_by_id) == 1:
         if checkup.spec:
             return RESTORE_BY_APPLY
         return (
-            "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
-            "shards may own them. Check it together with a node of its Cluster:",
+            tr(
+                "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
+                "shards may own them. Check it together with a node of its Cluster:"
+            ),
             f"redkeep check {first.address} OTHER:PORT",
-            "If it is meant to be the only node:",
+            tr("If it is meant to be the only node:"),
             explain_command("slots-uncovered"),
         )
     down = [
         line.id for line in cluster.distinct_lines if line.id not in cluster.members_by_id and line.is_primary
     ]
     if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
-        return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
+        return tr("{warning}. First save that data:", warning=overwrite_warning(replicas)), explain_command(
+            "host-down"
+        )
     if down:
-        return (
-            f"first start {listed(cluster.name_of(i) for i in down)}, which might have the keys of these slots. "
-            "If the slots get a new owner first, the old owner deletes these keys when it returns"
+        return tr(
+            "first start {nodes}, which might have the keys of these slots. "
+            "If the slots get a new owner first, the old owner deletes these keys when it returns",
+            nodes=listed(cluster.name_of(i) for i in down),
         )
     # servers with keys that are neither a primary here nor the replica of one
     servers_with_keys = []
@@ -101,18 +109,22 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             and view.keys
             and (node.name not in cluster.member_names or primary_id not in cluster.members_by_id)
         ):
-            servers_with_keys.append(f"{node} ({view.keys} keys)")
+            servers_with_keys.append(tr("{node} ({keys} keys)", node=node, keys=view.keys))
     if servers_with_keys:
         return (
-            f"first save the data of {listed(servers_with_keys)}: it may contain the keys of these slots, and no "
-            "primary of this Cluster has them",
+            tr(
+                "first save the data of {servers}: it may contain the keys of these slots, and no "
+                "primary of this Cluster has them",
+                servers=listed(servers_with_keys),
+            ),
             explain_command("slots-uncovered"),
         )
-    advice = "assign each slot to the primary that has its keys:"
+    advice = tr("assign each slot to the primary that has its keys:")
     if orphans := orphaned_replicas(cluster):
-        advice = (
-            f"first copy the data folders of {listed(orphans)} and its former primary, if they still exist: the keys "
-            "of these slots are only there. Then give the slots, without keys, to the other primaries:"
+        advice = tr(
+            "first copy the data folders of {orphans} and its former primary, if they still exist: the keys "
+            "of these slots are only there. Then give the slots, without keys, to the other primaries:",
+            orphans=listed(orphans),
         )
     if checkup.spec:
         return _assign_slots_fix(checkup, cluster, advice)
@@ -127,9 +139,9 @@ def _assign_slots_fix(checkup: Checkup, cluster: Cluster, advice: str) -> Fix:
     ranges = to_ranges(s for s in range(SLOTS) if not any(m.owners[s] for m in cluster.slot_maps))
     add_slots = cli(checkup, replace(cluster.first_node, name="NODE"), "CLUSTER", "ADDSLOTS")
     return (
-        "see which primary has keys in these slots:",
+        tr("see which primary has keys in these slots:"),
         *(cli(checkup, node, "CLUSTER", "COUNTKEYSINSLOT", str(ranges[0].first)) for node, _ in primaries),
-        "put its name in place of NODE (any primary, if none has keys):",
+        tr("put its name in place of NODE (any primary, if none has keys):"),
         *(Command(f"{add_slots} $(seq {part.first} {part.last})") for part in ranges),
     )
 
@@ -158,20 +170,30 @@ def owners_down_fix(
     start = how_to_start(checkup, addresses)
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:
-        return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
+        return tr("{start}. If its disk is lost:", start=start), explain_command("slots-uncovered")
     if checkup.spec:
         down = [checkup.at(address) for address in addresses]
         remedies = [checkup.promotions[n.name] for n in down if n and n.name in checkup.promotions]
         if not remedies:
-            return f"{start}. If too many hosts are lost for good:", explain_command("host-down")
-        return f"{start}. Or, if that takes too long:", *(line for r in remedies for line in remedy_fix(r))
+            return tr("{start}. If too many hosts are lost for good:", start=start), explain_command(
+                "host-down"
+            )
+        return tr("{start}. Or, if that takes too long:", start=start), *(
+            line for r in remedies for line in remedy_fix(r)
+        )
     commands = [promote_command(checkup, cluster, n) for n in replicas]
-    step = f"promote {listed(replicas)}:"
+    step = tr("promote {replicas}:", replicas=listed(replicas))
     if not cluster.has_majority:
-        step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"
+        step = tr(
+            "make sure that no old primary still serves clients (their writes would be lost), and {step}",
+            step=step,
+        )
     return (
-        f"start nothing yet: {overwrite_warning(replicas)}. First {step}",
+        tr("start nothing yet: {warning}. First {step}", warning=overwrite_warning(replicas), step=step),
         *commands,
-        f"When ROLE says master there, {start}. An old primary comes back as a replica and drops its own data: "
-        "copy its data folder first if the replica was behind",
+        tr(
+            "When ROLE says master there, {start}. An old primary comes back as a replica and drops its own data: "
+            "copy its data folder first if the replica was behind",
+            start=start,
+        ),
     )

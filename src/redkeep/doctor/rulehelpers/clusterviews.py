@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
@@ -115,7 +116,7 @@ class Cluster(Value):
             return owners[0].name
         lines = self.reports_by_id.get(node_id, [])
         address = next((str(line.address) for line, _ in lines if line.address.host), "")
-        return f"{address or 'node'} ({node_id[:8]})"
+        return f"{address} ({node_id[:8]})" if address else tr("node ({id})", id=node_id[:8])
 
 
 def clusters(checkup: Checkup) -> list[Cluster]:
@@ -170,6 +171,9 @@ def _slot_owners(view: ClusterView) -> tuple[str, ...]:
 def slots_text(slots: Iterable[int]) -> str:
     """Returns a text such as "slot 5" or "slots 0-99, 200 and 3 more ranges"."""
     ranges = to_ranges(slots)
-    plural = sum(r.size for r in ranges) > 1
-    more = f" and {len(ranges) - _MAX_RANGES} more ranges" if len(ranges) > _MAX_RANGES else ""
-    return f"slot{'s' if plural else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"
+    shown = ", ".join(map(str, ranges[:_MAX_RANGES]))
+    if len(ranges) > _MAX_RANGES:
+        return tr("slots {ranges} and {count} more ranges", ranges=shown, count=len(ranges) - _MAX_RANGES)
+    if sum(r.size for r in ranges) > 1:
+        return tr("slots {ranges}", ranges=shown)
+    return tr("slot {slot}", slot=shown)

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Iterable, Sequence
 
 from redkeep.doctor.rulehelpers.ownservers import APPLY, setting_fix
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Version
 from redkeep.model.finding import Command
@@ -47,8 +48,10 @@ def snapshot_caveat(node: Node) -> tuple[str, ...]:
     if version < Version(9, 1) or not any(re.search(r"volatile_items=[1-9]", text) for text in counters):
         return ()
     return (
-        "--rdb fails on this server, because fields of its hashes expire. Do not restart it without a copy: "
-        "instead of that step, start a replica of it in a new folder, and run SAVE there",
+        tr(
+            "--rdb fails on this server, because fields of its hashes expire. Do not restart it without a copy: "
+            "instead of that step, start a replica of it in a new folder, and run SAVE there"
+        ),
     )
 
 
@@ -103,11 +106,19 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     renamed = "config" in command_renames([node])
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
-            return (
-                f"{node} has no command CONFIG: write {name} {value} into {config_file_of(node)}, and restart it. A restart "
-                "loses what is not on disk, so first promote a replica, or stop the applications and run SAVE"
+            return tr(
+                "{node} has no command CONFIG: write {name} {value} into {file}, and restart it. A restart "
+                "loses what is not on disk, so first promote a replica, or stop the applications and run SAVE",
+                node=node,
+                name=name,
+                value=value,
+                file=config_file_of(node),
             )
-        return f"set {name} {value} in this server's configuration (this user may not use CONFIG)"
+        return tr(
+            "set {name} {value} in this server's configuration (this user may not use CONFIG)",
+            name=name,
+            value=value,
+        )
     change = set_now(checkup, node, name, value)
     has_file = node.info.get("config_file") != ""  # without one, CONFIG REWRITE fails
     line = f"{change} && {cli(checkup, node, 'CONFIG', 'REWRITE')}" if has_file else change
@@ -157,14 +168,14 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
 
 def config_file_of(node: Node) -> str:
     """Returns the path of the node's configuration file, or a placeholder."""
-    return node.info.get("config_file") or "(its configuration file)"
+    return node.info.get("config_file") or tr("(its configuration file)")
 
 
 def restart_advice(checkup: Checkup) -> str:
     """Returns advice for changes that need a restart."""
     if checkup.spec:
-        return "run redkeep restart"
-    return "restart the servers: replicas first, and a primary only after a failover"
+        return tr("run redkeep restart")
+    return tr("restart the servers: replicas first, and a primary only after a failover")
 
 
 def save_role_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:

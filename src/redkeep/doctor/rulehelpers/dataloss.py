@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry, SentinelPeer
 
@@ -15,18 +16,18 @@ from redkeep.model.topology import SentinelEntry, SentinelPeer
 def forget_risk(cluster: Cluster, node_id: str) -> str:
     lines = [line for line, _ in cluster.reports_by_id.get(node_id, [])]
     if node_id in cluster.members_by_id:
-        return "it is up"
+        return tr("it is up")
     if slots := max((line.slot_count for line in lines), default=0):
-        return f"it owns {slots} slots"
+        return tr("it owns {slots} slots", slots=slots)
     if node_id in cluster.replicated_ids:
-        return "it has replicas"
+        return tr("it has replicas")
     if any("" in slot_map.owners for slot_map in cluster.slot_maps):
-        return "some slots have no owner, and it might hold their keys"
+        return tr("some slots have no owner, and it might hold their keys")
     for primary_id in {line.primary_id for line in lines} - {""}:
         if not any(
             node.role == "primary" and node.keys for node in cluster.members_by_id.get(primary_id, [])
         ):
-            return "its primary is down or has no keys, so it might have the last copy of the data"
+            return tr("its primary is down or has no keys, so it might have the last copy of the data")
     return ""
 
 
@@ -49,10 +50,16 @@ def newest_copy(replicas: Iterable[Node]) -> Node | None:
 def replicaof_risk(node: Node, primary: Node) -> str:
     """Returns why ``node`` might lose data if it becomes a replica of ``primary``."""
     if node.live_view is None or primary.live_view is None or node.info.get("loading") == "1":
-        return "the key count of at least one server is unknown"
+        return tr("the key count of at least one server is unknown")
     if not node.keys or _has_all_writes(primary, node):
         return ""
-    return f"{node} has {node.keys} keys and {primary} has {primary.keys}"
+    return tr(
+        "{node} has {keys} keys and {primary} has {primary_keys}",
+        node=node,
+        keys=node.keys,
+        primary=primary,
+        primary_keys=primary.keys,
+    )
 
 
 def _has_all_writes(primary: Node, node: Node) -> bool:
@@ -80,13 +87,17 @@ def _has_all_writes(primary: Node, node: Node) -> bool:
 def meet_risk(node: Node) -> str:
     """Returns why CLUSTER MEET between this node and a Cluster that does not list it is unsafe."""
     if node.cluster is None:
-        return "its Cluster state could not be read"
+        return tr("its Cluster state could not be read")
     if others := len(node.cluster.nodes) - 1:
-        return f"it is in a Cluster with {others} other nodes, and the two Clusters would merge"
+        return tr(
+            "it is in a Cluster with {others} other nodes, and the two Clusters would merge", others=others
+        )
     if node.info.get("loading") == "1":
-        return "it is still loading its data"
+        return tr("it is still loading its data")
     if node.keys:
-        return f"it has {node.keys} keys, and would delete the keys in slots that other nodes own"
+        return tr(
+            "it has {keys} keys, and would delete the keys in slots that other nodes own", keys=node.keys
+        )
     return ""
 
 
@@ -104,9 +115,9 @@ def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:
     A former primary that is down restarts as a primary. Only a Sentinel that still lists it can demote it.
     """
     if entry.flags & {"s_down", "o_down", "failover_in_progress"}:
-        return "the primary is down, and its replicas can only be found through it"
+        return tr("the primary is down, and its replicas can only be found through it")
     down = [str(peer.address) for peer in entry.replica_details if might_come_back(checkup, peer)]
-    return f"{', '.join(down)} would come back as a second primary" if down else ""
+    return tr("{down} would come back as a second primary", down=", ".join(down)) if down else ""
 
 
 def might_come_back(checkup: Checkup, replica: SentinelPeer) -> bool:

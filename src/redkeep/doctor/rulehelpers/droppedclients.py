@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix
 from redkeep.doctor.rulehelpers.commands import set_and_save
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.sizes import duration, human
 from redkeep.model.timeline import node_events, seconds_ago
@@ -15,10 +16,10 @@ _RECENT_S = 3600
 _OUTPUT = "client_output_buffer_limit_disconnections"
 #: ``LogEvent.detail`` -> the counter in INFO (since 7.0 or 7.2), and what happened.
 _LIMITS = {
-    "subscriber": (_OUTPUT, "they read too slowly"),
-    "output": (_OUTPUT, "their replies were too large"),
-    "query": ("client_query_buffer_limit_disconnections", "their requests were too large"),
-    "maxmemory-clients": ("evicted_clients", "the buffers of all clients exceeded maxmemory-clients"),
+    "subscriber": (_OUTPUT, tr("they read too slowly")),
+    "output": (_OUTPUT, tr("their replies were too large")),
+    "query": ("client_query_buffer_limit_disconnections", tr("their requests were too large")),
+    "maxmemory-clients": ("evicted_clients", tr("the buffers of all clients exceeded maxmemory-clients")),
 }
 
 
@@ -31,29 +32,44 @@ def dropped_clients(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
         total, uptime = number(node.info.get(counter)), number(node.info.get("uptime_in_seconds"))
         if recent:
             ago = seconds_ago(checkup, recent[-1])
-            evidence = f"{duration(ago)} ago it {recent[-1].text}"
+            evidence = tr("{ago} ago it {event}", ago=duration(ago), event=recent[-1].text)
             if len(recent) > 1:
-                evidence += (
-                    f". That happened {len(recent)} times in {duration(seconds_ago(checkup, recent[0]))}"
+                evidence += tr(
+                    ". That happened {count} times in {duration}",
+                    count=len(recent),
+                    duration=duration(seconds_ago(checkup, recent[0])),
                 )
-            evidence, going_on = f"{evidence} (its log)", ago < 60
+            evidence, going_on = tr("{evidence} (its log)", evidence=evidence), ago < 60
         elif counter == _OUTPUT and (limit != _likely_class(node) or logged):
             continue
         elif rise:
             evidence, going_on = (
-                f"{rise} clients were disconnected just now, because {reason} ({counter} of INFO)",
+                tr(
+                    "{count} clients were disconnected just now, because {reason} ({counter} of INFO)",
+                    count=rise,
+                    reason=reason,
+                    counter=counter,
+                ),
                 True,
             )
         elif total and uptime < _RECENT_S and not node.events:
-            evidence = f"{total} clients were disconnected in {duration(uptime)}, because {reason} ({counter} of INFO)"
+            evidence = tr(
+                "{total} clients were disconnected in {uptime}, because {reason} ({counter} of INFO)",
+                total=total,
+                uptime=duration(uptime),
+                reason=reason,
+                counter=counter,
+            )
             going_on = False
         else:
             continue
         if limit == "subscriber" and (size := _output_limit(node, "pubsub")):
-            evidence += f"; the limit for subscribers is {human(size)}"
-        why = "The application gets a closed connection, and no reply."
+            evidence += tr("; the limit for subscribers is {size}", size=human(size))
+        why = tr("The application gets a closed connection, and no reply.")
         if limit == "subscriber":
-            why = "Subscribers lose all messages until they are connected again, and no error reports that."
+            why = tr(
+                "Subscribers lose all messages until they are connected again, and no error reports that."
+            )
         yield FindingDraft(node.name, evidence, _fix(checkup, node, limit), why, past=not going_on)
 
 
@@ -76,12 +92,19 @@ def _fix(checkup: Checkup, node: Node, limit: str) -> Fix:
     if limit == "subscriber":
         mib = max(128, _output_limit(node, "pubsub") * 4 // 1024**2)
         return (
-            "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
+            tr(
+                "raise the output buffer limit for subscribers, and find out why the application reads slowly:"
+            ),
             set_and_save(checkup, node, "client-output-buffer-limit", f"pubsub {mib}mb {mib // 4}mb 60"),
         )
     return {
-        "output": "let the application read in smaller portions, or raise client-output-buffer-limit for normal clients",
-        "query": "let the application send smaller values and transactions, or raise client-query-buffer-limit",
+        "output": tr(
+            "let the application read in smaller portions, or raise client-output-buffer-limit for normal clients"
+        ),
+        "query": tr(
+            "let the application send smaller values and transactions, or raise client-query-buffer-limit"
+        ),
     }.get(
-        limit, "let the application use smaller requests, replies and pipelines, or raise maxmemory-clients"
+        limit,
+        tr("let the application use smaller requests, replies and pipelines, or raise maxmemory-clients"),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key
 from redkeep.model.topology import HostFacts, NodeView
@@ -35,7 +36,7 @@ def inspected_hosts(checkup: Checkup) -> Iterator[InspectedHost]:
         if host.live_facts:
             servers = tuple((node, view) for node, view in checkup.servers if node.host in names)
             yield InspectedHost(
-                "this computer" if host.here else names[0], host.live_facts, servers, host.login
+                tr("this computer") if host.here else names[0], host.live_facts, servers, host.login
             )
 
 

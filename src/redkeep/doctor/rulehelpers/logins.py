@@ -8,6 +8,7 @@ from hashlib import sha256
 
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run, parse_acl_list
 from redkeep.doctor.rulehelpers.commands import change_user_commands, login_user_name
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.values import Value
@@ -26,8 +27,10 @@ class ReplicaLogin(Value):
     def __str__(self) -> str:
         """Never includes the password."""
         if not self.password:
-            return "masterauth is not set"
-        return f"masterauth is set, for user {self.user}" if self.user else "masterauth is set"
+            return tr("masterauth is not set")
+        return (
+            tr("masterauth is set, for user {user}", user=self.user) if self.user else tr("masterauth is set")
+        )
 
 
 def replication_login(node: Node) -> ReplicaLogin | None:
@@ -73,23 +76,29 @@ def missing_rights_fix(checkup: Checkup, node: Node, user: str, rights: Sequence
 def why_login_refused(node: Node, login: ReplicaLogin) -> str:
     """Returns why the node would refuse this login; empty if it would accept it, or if unknown."""
     name = login.user or "default"
-    wrong_password = "it expects a different password" if login.password else "it asks for a password"
+    wrong_password = tr("it expects a different password") if login.password else tr("it asks for a password")
     if not (node.live_view and node.live_view.acl):
         required = node.setting("requirepass")
         if required is None or name != "default" or required == login.password:
             return ""
-        reason = wrong_password if required else "no password is set there, so AUTH is an error"
-        return f"{reason} (CONFIG GET requirepass)"
+        reason = wrong_password if required else tr("no password is set there, so AUTH is an error")
+        return tr("{reason} (CONFIG GET requirepass)", reason=reason)
     account = acl_users(node).get(name)
-    if account is None or not account.on:
-        return f"it has {'switched off the' if account else 'no'} user {name} (ACL LIST)"
+    if account is None:
+        return tr("it has no user {name} (ACL LIST)", name=name)
+    if not account.on:
+        return tr("it has switched off the user {name} (ACL LIST)", name=name)
     if account.nopass:
         if login.password and not login.user:
-            return "its default user has no password, so AUTH is an error (ACL LIST)"
+            return tr("its default user has no password, so AUTH is an error (ACL LIST)")
     elif not login.password or sha256(login.password.encode()).hexdigest() not in account.digests:
-        return f"{wrong_password} (ACL LIST)"
+        return tr("{reason} (ACL LIST)", reason=wrong_password)
     missing = [command for command in _REPLICA_COMMANDS if not may_run(account, command)]
-    return f"its user {name} may not use {', '.join(missing)} (ACL LIST)" if missing else ""
+    return (
+        tr("its user {name} may not use {missing} (ACL LIST)", name=name, missing=", ".join(missing))
+        if missing
+        else ""
+    )
 
 
 class RefusedSentinel(Value):
@@ -156,7 +165,7 @@ def protected_mode_would_lock_out(node: Node) -> bool:
     return default is not None and default.nopass and (not default.on or is_harmless(default))
 
 
-PASSWORD_REFUSED = "it refuses this password (WRONGPASS)"
+PASSWORD_REFUSED = tr("it refuses this password (WRONGPASS)")
 
 
 def replication_login_error(checkup: Checkup, node: Node) -> str:
@@ -166,7 +175,7 @@ def replication_login_error(checkup: Checkup, node: Node) -> str:
         return ""
     visit = checkup.visit(primary)
     if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
-        return "it asks for a password (NOAUTH)"
+        return tr("it asks for a password (NOAUTH)")
     # Redkeep logged in to the replica with the replica's requirepass. If masterauth is the same password, and the
     # primary refused Redkeep's login, then the primary also refuses the replica.
     requirepass_login = ReplicaLogin("", node.setting("requirepass") or "")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.commands import cli
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.memoryuse import LargeKey, MemoryUse, Pattern
@@ -31,22 +32,36 @@ _NOTABLE_BYTES = 8 << 20
 
 def key_text(key: LargeKey, use: MemoryUse) -> str:
     """Returns a text such as ``the list jobs holds 30.0 MiB (80 % of all keys) in 9,000 elements``."""
-    elements = (
-        f" in {key.elements:,} {'entries' if key.type == 'stream' else 'elements'}" if key.elements else ""
-    )
-    kind = {"zset": "sorted set", "unknown": "key"}.get(key.type, key.type)
-    place = f" in database {key.database}" if key.database else ""
-    remark = ", and has no expiry" if key.ttl_seconds == -1 else ""
+    elements = ""
+    if key.elements and key.type == "stream":
+        elements = tr(" in {count:,} entries", count=key.elements)
+    elif key.elements:
+        elements = tr(" in {count:,} elements", count=key.elements)
+    kind = {"zset": tr("sorted set"), "unknown": tr("key")}.get(key.type, key.type)
+    place = tr(" in database {database}", database=key.database) if key.database else ""
+    remark = tr(", and has no expiry") if key.ttl_seconds == -1 else ""
     # Before Redis 7.0, MEMORY USAGE can report several times the real size of a stream.
     most = use.process.keys if use.process and key.bytes > use.process.used else key.bytes
     if group := unacknowledged(key, use):
-        remark = (
-            f", and in a list of {group[1]:,} entries that the group {group[0][:60]} has not acknowledged"
+        remark = tr(
+            ", and in a list of {count:,} entries that the group {group} has not acknowledged",
+            count=group[1],
+            group=group[0][:60],
         )
     elif group := crowded_group(key, use):
-        remark = f", and in {group[1]:,} consumers of the group {group[0][:60]}"
-    size = f"{'' if key.exact and most == key.bytes else 'about '}{human(most)} ({_share(key.bytes, use)})"
-    return f"the {kind} {key.key[:_MAX_NAME]}{place} holds {size}{elements}{remark}"
+        remark = tr(", and in {count:,} consumers of the group {group}", count=group[1], group=group[0][:60])
+    size = f"{human(most)} ({_share(key.bytes, use)})"
+    if not (key.exact and most == key.bytes):
+        size = tr("about {amount}", amount=size)
+    return tr(
+        "the {kind} {key}{place} holds {size}{elements}{remark}",
+        kind=kind,
+        key=key.key[:_MAX_NAME],
+        place=place,
+        size=size,
+        elements=elements,
+        remark=remark,
+    )
 
 
 def unacknowledged(key: LargeKey, use: MemoryUse) -> tuple[str, int] | None:
@@ -63,20 +78,28 @@ def crowded_group(key: LargeKey, use: MemoryUse) -> tuple[str, int] | None:
 
 
 def pattern_text(pattern: Pattern, use: MemoryUse) -> str:
-    about, forever = "" if use.exact else "about ", pattern.without_expiry or 0
+    count, forever = f"{pattern.keys:,}", pattern.without_expiry or 0
+    if not use.exact:
+        count = tr("about {amount}", amount=count)
     size = f"{human(pattern.bytes)} ({_share(pattern.bytes, use)})"
-    text = f"{about}{pattern.keys:,} keys {pattern.pattern[:_MAX_NAME]} hold {size}"
-    if forever:
-        text += f"; {'none' if forever == pattern.keys else f'only {1 - forever / pattern.keys:.0%}'} of them expire"
+    text = tr(
+        "{amount} keys {pattern} hold {size}", amount=count, pattern=pattern.pattern[:_MAX_NAME], size=size
+    )
+    if forever and forever == pattern.keys:
+        text += tr("; none of them expire")
+    elif forever:
+        text += tr("; only {share:.0%} of them expire", share=1 - forever / pattern.keys)
     elif pattern.ttl_seconds:
-        text += f"; they expire in about {duration(pattern.ttl_seconds)}"
+        text += tr("; they expire in about {ttl_seconds}", ttl_seconds=duration(pattern.ttl_seconds))
     if (pattern.idle_seconds or 0) >= 3600:
-        text += f", and most were not used for {duration(pattern.idle_seconds or 0)}"
+        text += tr(
+            ", and most were not used for {idle_seconds}", idle_seconds=duration(pattern.idle_seconds or 0)
+        )
     return text
 
 
 def _share(size: int, use: MemoryUse) -> str:
-    return f"{size / max(1, size, use.bytes + use.unexplained):.0%} of all keys' memory"
+    return tr("{share:.0%} of all keys' memory", share=size / max(1, size, use.bytes + use.unexplained))
 
 
 def largest_user(node: Node) -> str:
@@ -87,7 +110,11 @@ def largest_user(node: Node) -> str:
         return ""
     pattern = use.patterns[0]
     if use.exact and _bytes_outside_keys(node) >= max(_NOTABLE_BYTES, 2 * use.bytes):
-        return f". All keys together hold only {human(use.bytes)}{_outside_keys_text(node)} (MEMORY USAGE, INFO memory)"
+        return tr(
+            ". All keys together hold only {size}{rest} (MEMORY USAGE, INFO memory)",
+            size=human(use.bytes),
+            rest=_outside_keys_text(node),
+        )
     if use.unexplained > pattern.bytes:
         return f". {unexplained_text(use)}"
     if use.largest and use.largest[0].bytes >= pattern.bytes * _KEY_SHARE:
@@ -110,7 +137,11 @@ def _is_mostly_outside_keys(node: Node) -> bool:
 
 
 def _outside_keys_text(node: Node) -> str:
-    return f". {human(_bytes_outside_keys(node))} are in no key" if _is_mostly_outside_keys(node) else ""
+    return (
+        tr(". {size} are in no key", size=human(_bytes_outside_keys(node)))
+        if _is_mostly_outside_keys(node)
+        else ""
+    )
 
 
 def subscriptions_text(node: Node) -> str:
@@ -118,9 +149,15 @@ def subscriptions_text(node: Node) -> str:
     if not (client := leaking_subscriber(node)):
         return ""
     pattern = node.usage.channel_pattern[:_MAX_NAME] if node.usage else ""
-    channels = f", to channels such as {pattern}" if pattern else ""
-    count = f"{client.subscriptions:,} subscriptions"
-    return f"the client {client} has {count}{channels}{_outside_keys_text(node)} (CLIENT LIST)"
+    channels = tr(", to channels such as {pattern}", pattern=pattern) if pattern else ""
+    count = tr("{count:,} subscriptions", count=client.subscriptions)
+    return tr(
+        "the client {client} has {subscriptions}{channels}{rest} (CLIENT LIST)",
+        client=client,
+        subscriptions=count,
+        channels=channels,
+        rest=_outside_keys_text(node),
+    )
 
 
 def tracking_text(node: Node) -> str:
@@ -132,17 +169,24 @@ def tracking_text(node: Node) -> str:
     if entries < _MANY_TRACKED or not (of_closed or _is_mostly_outside_keys(node)):
         return ""
     owners = listed(client_groups(c for c in node.details.clients if "t" in c.get("flags", "")), 3)
-    return (
-        f"the table of CLIENT TRACKING has {entries:,} entries for {keys:,} keys"
-        f"{', most of them of closed connections' * of_closed}{f'; it is used by {owners}' if owners else ''}"
-        f"{_outside_keys_text(node)} (INFO stats)"
+    return tr(
+        "the table of CLIENT TRACKING has {entries:,} entries for {keys:,} "
+        "keys{closed}{users}{rest} (INFO stats)",
+        entries=entries,
+        keys=keys,
+        closed=tr(", most of them of closed connections") if of_closed else "",
+        users=tr("; it is used by {clients}", clients=owners) if owners else "",
+        rest=_outside_keys_text(node),
     )
 
 
 def unexplained_text(use: MemoryUse) -> str:
-    return (
-        f"A sample of {use.measured:,} of the {use.keys:,} keys does not explain {human(use.unexplained)}, so a few "
-        "large keys probably hold that memory"
+    return tr(
+        "A sample of {measured:,} of the {keys:,} keys does not explain {unexplained}, so a few "
+        "large keys probably hold that memory",
+        measured=use.measured,
+        keys=use.keys,
+        unexplained=human(use.unexplained),
     )
 
 
@@ -164,44 +208,58 @@ def clients_bytes(node: Node) -> int:
 
 def clients_evidence(checkup: Checkup, node: Node) -> tuple[str, Fix]:
     total, large = clients_bytes(node), large_clients(node)
-    evidence = f"Buffers of clients hold {human(total)}"
-    prevent = "limit these buffers with maxmemory-clients (since 7.0) or client-output-buffer-limit"
+    evidence = tr("Buffers of clients hold {total}", total=human(total))
+    prevent = tr("limit these buffers with maxmemory-clients (since 7.0) or client-output-buffer-limit")
     if sum(map(client_bytes, large)) < total / 2:
         if groups := client_groups(node.details.clients):
-            evidence += f": {len(groups[0].members):,} connections are from {groups[0]} (CLIENT LIST)"
+            evidence += tr(
+                ": {count:,} connections are from {group} (CLIENT LIST)",
+                count=len(groups[0].members),
+                group=groups[0],
+            )
         return evidence, (
-            f"{prevent}. tot-mem shows the memory of each client:",
+            tr("{prevent}. tot-mem shows the memory of each client:", prevent=prevent),
             cli(checkup, node, "CLIENT", "LIST"),
         )
     worst = [client for client in large if client_bytes(client) >= client_bytes(large[0]) / 10]
-    more = f"; {len(worst):,} connections of {listed(client_groups(worst), 3)} are like that" * (
-        len(worst) > 3
-    )
-    evidence += f": {listed(map(_client_text, worst[:3]))}{more} (CLIENT LIST)"
+    more = tr(
+        "; {count:,} connections of {clients} are like that",
+        count=len(worst),
+        clients=listed(client_groups(worst), 3),
+    ) * (len(worst) > 3)
+    evidence += tr(": {clients}{more} (CLIENT LIST)", clients=listed(map(_client_text, worst[:3])), more=more)
     keys = node.details.memory.largest if node.details.memory else ()
     reads = categories(worst[0].get("cmd", "")) if number(worst[0].get("omem")) else frozenset()
     for key in keys[:1] if "read" in reads else ():
         if key.bytes >= _LARGE_REPLY_BYTES and {"zset": "sortedset"}.get(key.type, key.type) in reads:
-            evidence += (
-                f". The largest key that they might read is {key.key[:_MAX_NAME]} ({human(key.bytes)})"
+            evidence += tr(
+                ". The largest key that they might read is {key} ({size})",
+                key=key.key[:_MAX_NAME],
+                size=human(key.bytes),
             )
     return evidence, (
-        "disconnect these clients. They lose the replies that they have not read:",
+        tr("disconnect these clients. They lose the replies that they have not read:"),
         *(cli(checkup, node, "CLIENT", "KILL", "ID", client["id"]) for client in worst[:10]),
-        f"then let the application read its replies, in smaller pipelines and transactions, and {prevent}",
+        tr(
+            "then let the application read its replies, in smaller pipelines and transactions, and {prevent}",
+            prevent=prevent,
+        ),
     )
 
 
 def _client_text(client: Connection) -> str:
     command = client.get("cmd", "").replace("|", " ").upper().removeprefix("NULL")
+    size = human(client_bytes(client))
     if number(client.get("omem")) >= client_bytes(client) / 2:
-        what = "of replies that it has not read"
+        what = tr("{size} of replies that it has not read", size=size)
     elif number(client.get("multi"), -1) > 0:
-        what = f"for {number(client.get('multi')):,} commands in an open MULTI"
+        what = tr(
+            "{size} for {count:,} commands in an open MULTI", size=size, count=number(client.get("multi"))
+        )
     else:
-        what = "for commands that it sends"
-    name = f"name {client['name']}" if client.get("name") else ""
-    return f"{client.get('addr')} ({', '.join(filter(None, (command, name, f'{human(client_bytes(client))} {what}')))})"
+        what = tr("{size} for commands that it sends", size=size)
+    name = tr("name {name}", name=client["name"]) if client.get("name") else ""
+    return f"{client.get('addr')} ({', '.join(filter(None, (command, name, what)))})"
 
 
 def scripts_evidence(checkup: Checkup, node: Node) -> tuple[str, Fix]:
@@ -209,10 +267,16 @@ def scripts_evidence(checkup: Checkup, node: Node) -> tuple[str, Fix]:
     senders = listed(
         client_groups(c for c in node.details.clients if c.get("cmd") in ("eval", "script|load")), 3
     )
-    return f"{count} cached Lua scripts hold {human(size)}" + (f", sent by {senders}" if senders else ""), (
-        "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:",
+    return tr("{count} cached Lua scripts hold {size}", count=count, size=human(size)) + (
+        tr(", sent by {senders}", senders=senders) if senders else ""
+    ), (
+        tr(
+            "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:"
+        ),
         cli(checkup, node, "SCRIPT", "FLUSH"),
-        "then change the application: pass values to EVAL as KEYS and ARGV, not in the text of the script",
+        tr(
+            "then change the application: pass values to EVAL as KEYS and ARGV, not in the text of the script"
+        ),
     )
 
 

@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.finding import Command
@@ -18,7 +19,7 @@ from redkeep.planning.hostfiles.redisconf import same_value
 
 APPLY = Command("redkeep apply")
 #: The fix for whatever Redkeep has set, and ``apply`` compares with the running servers.
-RESTORE_BY_APPLY = ("this restores what the deployment file asks for:", APPLY)
+RESTORE_BY_APPLY = (tr("this restores what the deployment file asks for:"), APPLY)
 
 #: The beginning of a command that reads the deployment file. ``commands.cli`` names the file itself.
 _READS_FILE = re.compile(
@@ -34,13 +35,22 @@ def setting_fix(node: Node, name: str, value: str) -> str | None:
         return APPLY
     key = key_for_setting(name)
     if key is None:
-        return f'write `{name}: "{value}"` under the key `settings` in the deployment file, then run redkeep apply'
+        return tr(
+            'write `{name}: "{value}"` under the key `settings` in the deployment file, then run redkeep apply',
+            name=name,
+            value=value,
+        )
     if wanted is None:
         return None
     if not key:
         return APPLY
     key = "failover" if name == "cluster-node-timeout" else key
-    return f"change the key `{key}` in the deployment file ({name} should be {value}), then run redkeep apply"
+    return tr(
+        "change the key `{key}` in the deployment file ({name} should be {value}), then run redkeep apply",
+        key=key,
+        name=name,
+        value=value,
+    )
 
 
 def remedy_fix(remedy: Remedy) -> tuple[str, Command]:
@@ -56,11 +66,15 @@ def fit_to_deployment(checkup: Checkup, fix: Sequence[str]) -> tuple[str, ...]:
         released = (
             ""
             if any(node.process for node in checkup.nodes)
-            else " (after redkeep release: add --ssh USER@HOST)"
+            else tr(" (after redkeep release: add --ssh USER@HOST)")
         )
         return (
-            f"Redkeep manages these servers as {name}, and would undo changes by hand{released}. For the fix, run this "
-            "in the folder of the deployment file:",
+            tr(
+                "Redkeep manages these servers as {name}, and would undo changes by hand{released}. For the fix, run this "
+                "in the folder of the deployment file:",
+                name=name,
+                released=released,
+            ),
             Command("redkeep check"),
         )
     return tuple(fix)

@@ -17,6 +17,7 @@ from redkeep.doctor.rulehelpers.logins import missing_rights_fix, missing_sentin
 from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, repoint_fix, sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import ClusterView, SentinelEntry
@@ -58,7 +59,7 @@ def _ineligible_in_cluster(node: Node, view: ClusterView) -> Ineligible | None:
     if node.setting(name) == "yes":
         return Ineligible(f"{name} yes (CONFIG GET)", name, "no")
     if "nofailover" in view.me.flags:
-        return Ineligible("flag nofailover (CLUSTER NODES)", name, "no")
+        return Ineligible(tr("flag nofailover (CLUSTER NODES)"), name, "no")
     # both settings are 10 by default
     factor = number(node.setting(_setting_name(node, "cluster-replica-validity-factor")), 10)
     ping_ms = number(node.setting("repl-ping-replica-period"), 10) * 1000
@@ -79,14 +80,23 @@ def _link_down_too_long(node: Node, allowed_ms: int) -> Ineligible | None:
     seconds = number(since)
     if seconds < 0 and view.keys:
         return Ineligible(
-            f"it has {view.keys} keys, but has had no link to the primary since its own start "
-            "(master_link_down_since_seconds -1)"
+            tr(
+                "it has {keys} keys, but has had no link to the primary since its own start "
+                "(master_link_down_since_seconds -1)",
+                keys=view.keys,
+            )
         )
     if seconds < 0:
-        return Ineligible("it never completed a sync (master_link_down_since_seconds -1)")
+        return Ineligible(tr("it never completed a sync (master_link_down_since_seconds -1)"))
     if seconds * 1000 <= allowed_ms:
         return None
-    return Ineligible(f"its link has been down for {seconds} s, and the limit is {allowed_ms // 1000} s")
+    return Ineligible(
+        tr(
+            "its link has been down for {seconds} s, and the limit is {limit} s",
+            seconds=seconds,
+            limit=allowed_ms // 1000,
+        )
+    )
 
 
 #: Commands in the transaction that a Sentinel sends to change a server's role (sentinelSendReplicaOf in sentinel.c).
@@ -147,11 +157,17 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
     new = command_renames(nodes).get("sentinel", "NEWNAME")
     file = config_file_of(nodes[0])
     fix = (
-        f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file}):",
+        tr(
+            "tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file}):",
+            new=new,
+            file=file,
+        ),
         *(cli(checkup, node, new, "SET", name, "rename-command", "SENTINEL", new) for node, name in entries),
-        "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked",
+        tr(
+            "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked"
+        ),
     )
-    return Obstacle(f"no command SENTINEL on {listed(nodes)} (rename-command)", fix)
+    return Obstacle(tr("no command SENTINEL on {nodes} (rename-command)", nodes=listed(nodes)), fix)
 
 
 def promote_by_hand(
@@ -166,9 +182,11 @@ def promote_by_hand(
 
 
 def demote_advice(promoted: Node) -> str:
-    return (
-        f"before the old primary starts again, write replicaof {promoted.address.host} {promoted.address.port} "
-        "into its configuration file, or you will have two primaries"
+    return tr(
+        "before the old primary starts again, write replicaof {host} {port} "
+        "into its configuration file, or you will have two primaries",
+        host=promoted.address.host,
+        port=promoted.address.port,
     )
 
 
@@ -199,7 +217,11 @@ def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
 def promote_and_repoint(checkup: Checkup, replica: Node, replicas: Sequence[Node]) -> tuple[str, ...]:
     """Returns all steps of a failover without Sentinels, including those for applications and the old primary."""
     commands = promote_by_hand(checkup, replica, replicas)
-    return *commands, f"then point the applications to {replica.address}", demote_advice(replica)
+    return (
+        *commands,
+        tr("then point the applications to {address}", address=replica.address),
+        demote_advice(replica),
+    )
 
 
 def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry) -> Obstacle | None:
@@ -212,13 +234,29 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
     # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
     forced_failover = (failover, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
     if missing := renamed_commands(checkup, node):
-        return Obstacle(f"{node} has no command {listed(missing).upper()} (rename-command)", forced_failover)
+        return Obstacle(
+            tr(
+                "{node} has no command {commands} (rename-command)",
+                node=node,
+                commands=listed(missing).upper(),
+            ),
+            forced_failover,
+        )
     for user, rights in missing_sentinel_rights(node).items():
-        evidence = f"{node} refuses {listed(rights)} to {user}, the user of the Sentinels"
+        evidence = tr(
+            "{node} refuses {rights} to {user}, the user of the Sentinels",
+            node=node,
+            rights=listed(rights),
+            user=user,
+        )
         return Obstacle(evidence, (*missing_rights_fix(checkup, node, user, rights), *forced_failover))
     refused = [r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name]
     if refused:
-        evidence = f"they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {entry.name})"
+        evidence = tr(
+            "they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {name})",
+            node=node,
+            name=entry.name,
+        )
         return Obstacle(
             evidence, (*sentinel_password_fix(checkup, refused, entry.name, node), *retried_failover)
         )
@@ -227,19 +265,28 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
         return None
     if reason.setting:
         change = set_now(checkup, node, reason.setting, reason.value)
-        return Obstacle(f"{node} has {reason.evidence}", (change, *retried_failover))
+        return Obstacle(
+            tr("{node} has {evidence}", node=node, evidence=reason.evidence), (change, *retried_failover)
+        )
     if reason.evidence.startswith("s_down"):
-        advice = f"allow the hosts of the Sentinels to connect to {node.address} (firewall, bind), then:"
-        evidence = f"they regard {node} as down (SENTINEL REPLICAS {entry.name})"
+        advice = tr(
+            "allow the hosts of the Sentinels to connect to {address} (firewall, bind), then:",
+            address=node.address,
+        )
+        evidence = tr("they regard {node} as down (SENTINEL REPLICAS {name})", node=node, name=entry.name)
         return Obstacle(evidence, (advice, *retried_failover))
     if (seconds := number(node.info.get("master_link_down_since_seconds"))) <= 0:
         return None
     set_down_after = partial(cli, checkup, sentinel, "SENTINEL", "SET", entry.name, "down-after-milliseconds")
     fix = (
-        "promoting this replica loses all writes since its link broke. To do so, raise down-after-milliseconds briefly:",
+        tr(
+            "promoting this replica loses all writes since its link broke. To do so, raise down-after-milliseconds briefly:"
+        ),
         set_down_after(str(seconds * 1000)),
         failover,
         Command(f"sleep {_CHOOSE_REPLICA_S}"),
         set_down_after(str(down_after_ms(entry))),
     )
-    return Obstacle(f"{node} lost its link too long ago: {reason.evidence}", fix)
+    return Obstacle(
+        tr("{node} lost its link too long ago: {evidence}", node=node, evidence=reason.evidence), fix
+    )

@@ -5,22 +5,30 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Node, number
 from redkeep.model.finding import listed
 from redkeep.model.sizes import duration
 from redkeep.observe.usage.errorreplies import failing_commands
 
+_REFUSED = tr("commands were refused")
 
-def rising_evidence(node: Node, code: str, count: int, what: str = "commands were refused") -> str:
+
+def rising_evidence(node: Node, code: str, count: int, what: str = _REFUSED) -> str:
     """Describes the errors, with the commands that fail and the clients that send these commands."""
     assert node.usage is not None
     commands = list(failing_commands(node.usage)[0])[:3]
     names = listed(name.upper().replace("|", " ") for name in commands)
     senders = clients_of(node, commands)
-    return (
-        f"{code}: {count} {what} in {duration(round(node.usage.seconds, 1))}"
-        f"{f': {names}' if names else ''}{f', from {senders}' if senders else ''} "
-        f"(INFO errorstats{', CLIENT LIST' if senders else ''})"
+    return tr(
+        "{code}: {count} {what} in {duration}{commands}{senders} ({source})",
+        code=code,
+        count=count,
+        what=what,
+        duration=duration(round(node.usage.seconds, 1)),
+        commands=f": {names}" if names else "",
+        senders=tr(", from {clients}", clients=senders) if senders else "",
+        source="INFO errorstats, CLIENT LIST" if senders else "INFO errorstats",
     )
 
 

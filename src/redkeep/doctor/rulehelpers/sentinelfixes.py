@@ -14,13 +14,14 @@ from redkeep.doctor.rulehelpers.commands import (
 )
 from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import SentinelEntry
 
 #: The fix for missing Sentinels in deployments that Redkeep manages.
 SENTINELS_BY_APPLY = (
-    "this starts Sentinels that are down, and removes those that no longer exist:",
+    tr("this starts Sentinels that are down, and removes those that no longer exist:"),
     Command("redkeep apply"),
 )
 
@@ -34,8 +35,11 @@ def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tup
         return SENTINELS_BY_APPLY
     if group.down:
         return (
-            f"first start {listed(group.down)}, or remove Sentinels that no longer exist (sentinel-ghost), then "
-            "check again: the majority depends on all known Sentinels, including those that are down",
+            tr(
+                "first start {down}, or remove Sentinels that no longer exist (sentinel-ghost), then "
+                "check again: the majority depends on all known Sentinels, including those that are down",
+                down=listed(group.down),
+            ),
         )
     return sentinel_set(checkup, nodes, group.name, "quorum", str(group.majority))
 
@@ -44,7 +48,9 @@ def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) 
     """Returns SENTINEL SET commands. Each Sentinel saves the change in its own file."""
     if checkup.spec:
         return (
-            "this restores the Sentinels' settings. The key `failover` of the deployment file has their timing:",
+            tr(
+                "this restores the Sentinels' settings. The key `failover` of the deployment file has their timing:"
+            ),
             APPLY,
         )
     return tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
@@ -86,7 +92,10 @@ def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary:
         command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
         Command(command("SET", entry.name, *settings) + password),
         *(
-            f"this Sentinel might log in as {user}: if so, set its auth-user and auth-pass again"
+            tr(
+                "this Sentinel might log in as {user}: if so, set its auth-user and auth-pass again",
+                user=user,
+            )
             for user in sorted(
                 primary.details.sentinel_users - {"default", login_user_name(checkup, primary)}
             )
@@ -121,11 +130,13 @@ def sentinel_password_fix(
     checkup: Checkup, sentinels: Iterable[Node], name: str, server: Node
 ) -> tuple[str, ...]:
     if checkup.spec:
-        return "this gives the Sentinels their login again:", APPLY
+        return tr("this gives the Sentinels their login again:"), APPLY
     commands = dict.fromkeys(cli(checkup, sentinel, "SENTINEL", "SET", name) for sentinel in sentinels)
     return (
-        "give the Sentinels the login that this check used (the password is read from REDISCLI_AUTH; if they have a user "
-        "of their own, set its auth-user and auth-pass instead):",
+        tr(
+            "give the Sentinels the login that this check used (the password is read from REDISCLI_AUTH; "
+            "if they have a user of their own, set its auth-user and auth-pass instead):"
+        ),
         *(Command(f"{command} {_sentinel_login(checkup, server)}") for command in commands),
     )
 

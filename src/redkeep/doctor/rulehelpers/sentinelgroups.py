@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.doctor.rulehelpers.addresses import serves_other_hosts
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.privateranges import is_loopback
@@ -66,7 +67,7 @@ def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, S
 
     Each result has the kind of peer ("replica" or "Sentinel"), the peer, and the reason.
     """
-    for kind, peers in (("replica", entry.replica_details), ("Sentinel", entry.sentinel_details)):
+    for kind, peers in ((tr("replica"), entry.replica_details), (tr("Sentinel"), entry.sentinel_details)):
         for peer in peers:
             if reason := _why_stale(checkup, entry, kind, peer):
                 yield kind, peer, reason
@@ -99,22 +100,26 @@ def _split_groups(checkup: Checkup, entries: list[SentinelAndEntry]) -> list[lis
 
 def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, peer: SentinelPeer) -> str:
     if is_loopback(peer.address.host) and serves_other_hosts(checkup):
-        return "a loopback address"
+        return tr("a loopback address")
     visit = checkup.visits.get(peer.address)
     if "s_down" in peer.flags and (visit is None or not visit.connects):
-        return f"gone: {visit.detail if visit and visit.detail else 'it does not answer'}"
+        return tr(
+            "gone: {reason}", reason=visit.detail if visit and visit.detail else tr("it does not answer")
+        )
     node = checkup.at(peer.address)
     if node is None or node.live_view is None:
         return ""
     if (kind == "Sentinel") != (node.role == "sentinel"):
-        return f"it is a {node.role} now"
+        return tr("it is a {role} now", role=tr(node.live_view.role))
     if kind == "Sentinel":
         monitors = any(e.name == entry.name for e in node.live_view.monitored)
-        return "" if monitors else f"it does not watch {entry.name} any more"
+        return "" if monitors else tr("it does not watch {name} any more", name=entry.name)
     primary, upstream = checkup.at(entry.address), checkup.primary_of(node)
     if primary is None or node.role == "primary" or upstream is None or upstream is primary:
         return ""
-    return f"it follows {upstream.name}, which is not the primary of {entry.name}"
+    return tr(
+        "it follows {upstream}, which is not the primary of {name}", upstream=upstream.name, name=entry.name
+    )
 
 
 def sentinel_nodes(checkup: Checkup) -> list[Node]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Node
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
@@ -33,14 +34,18 @@ class SettingDifference(Value):
     def describe(self, file_name: str) -> str:
         """Describes the difference for users, without secrets."""
         if self.name in SECRET_SETTINGS:
-            sources = {"its file": self.file, "the deployment file": self.wanted}
+            sources = {tr("its file"): self.file, tr("the deployment file"): self.wanted}
             parts = [source for source, value in sources.items() if value is not None]
-            return f"{self.name} differs from the value in {' and in '.join(parts)}"
-        text = f"{self.name} is {_shorten(self.running)} (CONFIG GET)"
+            return (
+                tr("{name} differs from the value in its file and in the deployment file", name=self.name)
+                if len(parts) > 1
+                else tr("{name} differs from the value in {file}", name=self.name, file=parts[0])
+            )
+        text = tr("{name} is {shorten} (CONFIG GET)", name=self.name, shorten=_shorten(self.running))
         if self.file is not None:
-            text += f", {_shorten(self.file)} in {file_name}"
+            text += tr(", {value} in {file}", value=_shorten(self.file), file=file_name)
         if self.wanted is not None:
-            text += f", {_shorten(self.wanted)} in the deployment file"
+            text += tr(", {value} in the deployment file", value=_shorten(self.wanted))
         return text
 
 
@@ -86,4 +91,4 @@ def _values_in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
 
 
 def _shorten(value: str) -> str:
-    return f"{value[:_MAX_SHOWN_CHARS]}..." if len(value) > _MAX_SHOWN_CHARS else value or "(empty)"
+    return f"{value[:_MAX_SHOWN_CHARS]}..." if len(value) > _MAX_SHOWN_CHARS else value or tr("(empty)")

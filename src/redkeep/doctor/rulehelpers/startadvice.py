@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from redkeep.messages import tr
 from redkeep.model.checkup import UNKNOWN_NAME, Checkup, Node, Visit
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import Address
 
 
 def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
-    return (
-        f"{listed(replicas) or 'a replica'} might have the only copy of the data, and a primary that starts empty or "
-        "from an old snapshot overwrites its replicas"
+    return tr(
+        "{replicas} might have the only copy of the data, and a primary that starts empty or "
+        "from an old snapshot overwrites its replicas",
+        replicas=listed(replicas) or tr("a replica"),
     )
 
 
@@ -36,16 +38,19 @@ def start_advice(checkup: Checkup, addresses: Sequence[Address]) -> str:
     """Returns advice for unreachable nodes. If one is a primary, protecting the data of its replicas comes first."""
     advice = how_to_start(checkup, addresses)
     if start_risks_data(checkup, addresses):
-        return (
-            f"do not start the primary yet: {overwrite_warning()}. First promote a replica, or save its "
-            f"data (redkeep explain host-down). Then {advice}"
+        return tr(
+            "do not start the primary yet: {warning}. First promote a replica, or save its "
+            "data (redkeep explain host-down). Then {advice}",
+            warning=overwrite_warning(),
+            advice=advice,
         )
     for _, entry in () if checkup.spec else checkup.monitored:
         promoted = checkup.at(entry.address) if entry.config_epoch else None
         if set(addresses) & set(entry.replicas) and promoted and promoted.live_view and not promoted.keys:
-            return (
+            return tr(
                 "first copy the data folder of the stopped server: the new primary has no keys, and a returning server "
-                f"replaces its own data with the primary's. Then {advice}"
+                "replaces its own data with the primary's. Then {advice}",
+                advice=advice,
             )
     return advice
 
@@ -59,28 +64,41 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
     parts = []
     if hosts_off := by_failure.get("host off"):
         parts.append(
-            f"power on host {listed(a.host for a in hosts_off)}, or allow connections to it from this computer"
+            tr(
+                "power on host {hosts}, or allow connections to it from this computer",
+                hosts=listed(a.host for a in hosts_off),
+            )
         )
     if unknown := by_failure.get("unknown name"):
         parts.append(
-            f"correct the name {listed(a.host for a in unknown)}, or add it to DNS or /etc/hosts of every host; "
-            "an IP address works as well"
+            tr(
+                "correct the name {names}, or add it to DNS or /etc/hosts of every host; "
+                "an IP address works as well",
+                names=listed(a.host for a in unknown),
+            )
         )
     if stopped := by_failure.get("refused"):
         inspected = all(a.host in checkup.hosts and checkup.hosts[a.host].live_facts for a in stopped)
-        bind = "" if inspected else " (if the server already runs, add this address to its bind setting)"
+        bind = "" if inspected else tr(" (if the server already runs, add this address to its bind setting)")
         parts.append(
-            f"start the server at {listed(stopped)}: its host is up, but nothing listens there{bind}"
+            tr(
+                "start the server at {addresses}: its host is up, but nothing listens there{bind}",
+                addresses=listed(stopped),
+                bind=bind,
+            )
         )
     if hanging := by_failure.get("hangs"):
         parts.append(
-            f"restart the server at {listed(hanging)}: it accepts connections but does not reply. Its log and "
-            "dmesg might show why"
+            tr(
+                "restart the server at {addresses}: it accepts connections but does not reply. Its log and "
+                "dmesg might show why",
+                addresses=listed(hanging),
+            )
         )
     if other := by_failure.get("other"):
-        parts.append(f"start the server at {listed(other)}")
+        parts.append(tr("start the server at {addresses}", addresses=listed(other)))
     if checkup.spec:
-        parts.append("redkeep apply starts stopped servers")
+        parts.append(tr("redkeep apply starts stopped servers"))
     return "; ".join(parts)
 
 

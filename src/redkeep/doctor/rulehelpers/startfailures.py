@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Callable
 
+from redkeep.messages import tr
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.values import Value
 
@@ -30,13 +31,13 @@ def start_failure(log: ServerLog) -> StartFailure:
     if log.properties.get("LoadState") == "masked":
         unmask = f"systemctl unmask {shlex.quote(log.unit)}"
         return StartFailure(
-            "it is masked, so systemd does not start it", "start it:", (unmask, restart_command(log))
+            tr("it is masked, so systemd does not start it"), tr("start it:"), (unmask, restart_command(log))
         )
     if log.properties.get("ActiveState") == "inactive" and log.properties.get("Result") == "success":
         commands = [restart_command(log)]
         if log.container and log.properties.get("Restart") == "no":
             commands.append(f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}")
-        return StartFailure("it was stopped, and did not fail", "start it:", tuple(commands))
+        return StartFailure(tr("it was stopped, and did not fail"), tr("start it:"), tuple(commands))
     for text in ("\n".join(log.journal), "\n".join(log.lines)):
         matches = [
             (m, advice, make_commands)
@@ -48,30 +49,34 @@ def start_failure(log: ServerLog) -> StartFailure:
             return _from_log_line(log, *max(matches, key=lambda item: item[0].end()))
     result = log.properties.get("Result", "")
     if result == "oom-kill":
-        advice = "start it again, then set a lower maxmemory (redkeep explain maxmemory-unset)"
+        advice = tr("start it again, then set a lower maxmemory (redkeep explain maxmemory-unset)")
         return StartFailure(
-            "the kernel killed it: the host had no memory left", advice, (restart_command(log),)
+            tr("the kernel killed it: the host had no memory left"), advice, (restart_command(log),)
         )
     if log.properties.get("ExecMainStatus") == "203":  # systemd's EXIT_EXEC
-        advice = "install the server's package again, then:"
-        return StartFailure("its program is missing", advice, (restart_command(log),))
+        advice = tr("install the server's package again, then:")
+        return StartFailure(tr("its program is missing"), advice, (restart_command(log),))
     if result == "timeout" and log.properties.get("Type") == "notify":
         return StartFailure(
-            "it did not notify systemd that it is ready (Type=notify, but `supervised systemd` is not set)",
-            "make the server notify systemd:",
+            tr(
+                "it did not notify systemd that it is ready (Type=notify, but `supervised systemd` is not set)"
+            ),
+            tr("make the server notify systemd:"),
             (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart_command(log)),
         )
     last_line = next(
-        (line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty"
+        (line for line in reversed((*log.lines, *log.journal)) if line.strip()), tr("its log is empty")
     )
-    advice = "read the end of its log, fix the cause, and start it again:"
+    advice = tr("read the end of its log, fix the cause, and start it again:")
     return StartFailure(_one_line(last_line), advice, (_log_command(log), restart_command(log)))
 
 
 def for_managed_server(failure: StartFailure, log: ServerLog) -> StartFailure:
     """Leaves out what ``redkeep apply`` does: it writes the configuration and the unit, and starts the server."""
     if any(_EDITS_SETTINGS.search(command) for command in failure.commands) or ">>> '" in failure.log_line:
-        advice = "if the deployment file has this setting or address, correct it there. Then write the server's files again:"
+        advice = tr(
+            "if the deployment file has this setting or address, correct it there. Then write the server's files again:"
+        )
         return StartFailure(failure.log_line, advice)
     commands = () if log.properties.get("LoadState") == "masked" else failure.commands
     return StartFailure(
@@ -89,12 +94,14 @@ def _from_log_line(
     if make_commands is _comment_out_commands and log.container and not log.config_file:
         return StartFailure(
             line,
-            "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
-            "container again. Its volume keeps the data",
+            tr(
+                "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
+                "container again. Its volume keeps the data"
+            ),
         )
     groups = match.groups(default="")
     if not all(map(_SAFE_IN_COMMAND.fullmatch, groups)):  # applications can write any text into the log
-        return StartFailure(line, "read the end of its log:", (_log_command(log), restart_command(log)))
+        return StartFailure(line, tr("read the end of its log:"), (_log_command(log), restart_command(log)))
     return StartFailure(
         line, advice, (*(make_commands(log, groups) if make_commands else ()), restart_command(log))
     )
@@ -258,7 +265,7 @@ def _move_snapshot_away(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     return (f"mv {path} {path}.damaged-$(date +%s)",)
 
 
-_START_EMPTY = (
+_START_EMPTY = tr(
     "If it has a replica, promote that first, or the replica loses its keys too. These commands keep the file, and "
     "start the server without keys. redkeep rescue redis reads what is left in the file:"
 )
@@ -267,33 +274,35 @@ _START_EMPTY = (
 _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"most hosts do not answer, and may have elected another primary",  # hostscripts/gate/main.sh
-        "start the other hosts, and this server starts by itself. If they will never return, redkeep status shows "
-        "the command to run. To retry now:",
+        tr(
+            "start the other hosts, and this server starts by itself. If they will never return, redkeep status shows "
+            "the command to run. To retry now:"
+        ),
         None,
     ),
     (
         r"Can't open the log file: .*",
-        "give the server write access to its log:",
+        tr("give the server write access to its log:"),
         _allow_log_writes,
     ),
     (
         r">>> 'dir .*'\n.*",
-        "give the server access to this folder (or correct the setting `dir`, if the path is wrong):",
+        tr("give the server access to this folder (or correct the setting `dir`, if the path is wrong):"),
         lambda log, groups: _chown_commands(log, _data_folder(log), create=True),
     ),
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
-        "correct this line of its configuration file (any command shown here comments it out):",
+        tr("correct this line of its configuration file (any command shown here comments it out):"),
         _comment_out_commands,
     ),
     (
         r"can't open config file '(.*)': Permission denied",
-        "let the server's user read the file:",
+        tr("let the server's user read the file:"),
         lambda log, groups: _chown_commands(log, log.config_file),
     ),
     (
         r"entinel config file (\S+) is not writable: .*",
-        "a Sentinel needs write access to its configuration file and folder:",
+        tr("a Sentinel needs write access to its configuration file and folder:"),
         lambda log, groups: (
             *_chown_commands(log, log.config_file.rpartition("/")[0]),
             *_chown_commands(log, log.config_file),
@@ -301,43 +310,48 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     ),
     (
         r"(?:Bad file format|Unexpected end of file|Unknown command '.*') reading the append only file ?(\S*).*",
-        "its append-only file is damaged. Keep a copy, and truncate the file at the damage. All writes after that "
-        "point are lost",
+        tr(
+            "its append-only file is damaged. Keep a copy, and truncate the file at the damage. All writes after that "
+            "point are lost"
+        ),
         _repair_aof,
     ),
     (
         r".*No space left on device.*",
-        "its disk is full. Free some space (df -h; du -xah / | sort -h | tail), then:",
+        tr("its disk is full. Free some space (df -h; du -xah / | sort -h | tail), then:"),
         None,
     ),
     (
         r".*: Read-only file system.*",
-        "systemd does not let the server write there (ProtectSystem). Allow writes to its data folder:",
+        tr("systemd does not let the server write there (ProtectSystem). Allow writes to its data folder:"),
         _allow_data_writes,
     ),
     (
         r"/run/systemd/unit-root(/[^:\s]+): No such file or directory",
-        "its systemd unit refers to a folder that no longer exists:",
+        tr("its systemd unit refers to a folder that no longer exists:"),
         lambda log, groups: _chown_commands(log, groups[0], create=True),
     ),
     (
         r"Unrecoverable error: corrupted cluster config file.*",
-        "its nodes.conf is damaged. Keep a copy, and start with the intact lines. The node gets the rest from the Cluster:",
+        tr(
+            "its nodes.conf is damaged. Keep a copy, and start with the intact lines. The node gets the "
+            "rest from the Cluster:"
+        ),
         _repair_nodes_conf,
     ),
     (
         r"Can't resolve (?:instance|master) hostname.*",
-        "by default, a Sentinel accepts only IP addresses. Allow host names:",
+        tr("by default, a Sentinel accepts only IP addresses. Allow host names:"),
         lambda log, groups: (f"sed -i '1i sentinel resolve-hostnames yes' {shlex.quote(log.config_file)}",),
     ),
     (
         r".*:(\d{4,5}): bind: Permission denied",
-        "SELinux does not let the server use this port. Allow the port:",
+        tr("SELinux does not let the server use this port. Allow the port:"),
         lambda log, groups: (f"semanage port -a -t redis_port_t -p tcp {groups[0]}",),
     ),
     (
         r".*: Permission denied.*",
-        "let the server's user write into its data folder, and set the SELinux label if needed:",
+        tr("let the server's user write into its data folder, and set the SELinux label if needed:"),
         lambda log, groups: (
             *_chown_commands(log, _data_folder(log)),
             *_selinux_label_commands(_data_folder(log)),
@@ -345,28 +359,28 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     ),
     (
         r".*socket (\S+?):?\d*: bind: Cannot assign requested address",
-        "this host has no such address (any more). To start the server without this address:",
+        tr("this host has no such address (any more). To start the server without this address:"),
         _make_bind_optional,
     ),
     (
         r".*:(\d+): (?:bind|listen): Address already in use",
-        "another program uses this port. Find the program and stop it:",
+        tr("another program uses this port. Find the program and stop it:"),
         lambda log, groups: (f"ss -ltnp 'sport = :{groups[0]}'",),
     ),
     (
         # The general "Fatal error loading the DB" follows, and must not count as the last match.
         r"Can't handle RDB format version \d+(?:\n.*(?:Fatal error|Error reading the RDB).*)*",
-        "its data was written by a newer server. Install that version again, then:",
+        tr("its data was written by a newer server. Install that version again, then:"),
         None,
     ),
     (
         r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Wrong RDB checksum) .*(?:\n.*Fatal error .*)?",
-        f"its snapshot is damaged. {_START_EMPTY}",
+        tr("its snapshot is damaged. {advice}", advice=_START_EMPTY),
         _move_snapshot_away,
     ),
     (
         r"Can't load module from (\S+?):.*",
-        "its configuration loads a missing module. To start without the module:",
+        tr("its configuration loads a missing module. To start without the module:"),
         lambda log, groups: (
             f"sed -i '\\|^ *loadmodule  *{groups[0]}|s/^/# /' {shlex.quote(log.config_file)}",
         ),

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import user_option
+from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import human
@@ -24,8 +25,12 @@ def per_second(rate: float) -> str:
 
 def short_time(seconds: float) -> str:
     if seconds >= 1:
-        return f"{seconds:.1f} s"
-    return f"{seconds * 1000:.0f} ms" if seconds >= 0.01 else f"{seconds * 1000:.2g} ms"
+        return tr("{seconds:.1f} s", seconds=seconds)
+    return (
+        tr("{milliseconds:.0f} ms", milliseconds=seconds * 1000)
+        if seconds >= 0.01
+        else tr("{milliseconds:.2g} ms", milliseconds=seconds * 1000)
+    )
 
 
 def keys_text(keys: Sequence[KeyUse]) -> str:
@@ -35,7 +40,7 @@ def keys_text(keys: Sequence[KeyUse]) -> str:
         facts = ", ".join(filter(None, [key.type, human(key.size) if key.size else ""]))
         return f"{key.key[:200]} ({facts})" if facts else key.key[:200]
 
-    return f"the key{'s' * (len(keys) > 1)} {listed(map(described, keys), 3)}"
+    return trn("the key {keys}", "the keys {keys}", max(1, len(keys)), keys=listed(map(described, keys), 3))
 
 
 def fits(key: KeyUse, command: CommandTime) -> bool:
@@ -46,14 +51,19 @@ def fits(key: KeyUse, command: CommandTime) -> bool:
 def from_text(node: Node, command: CommandTime | None) -> str:
     """Returns `` from CLIENT``; empty if no client was seen to send the command."""
     clients = senders(node, command.name) if command else ""
-    return f" from {clients}" if clients else ""
+    return tr(" from {clients}", clients=clients) if clients else ""
 
 
 def channels_text(usage: Usage) -> str:
-    parts = [f"the channel {name} has {count:,} subscribers" for name, count in usage.channels[:1]]
+    parts = [
+        tr("the channel {name} has {count:,} subscribers", name=name, count=count)
+        for name, count in usage.channels[:1]
+    ]
     if patterns := usage.now("pubsub_patterns"):
-        parts.append(f"each message is compared with {patterns:,.0f} patterns of PSUBSCRIBE")
-    return ", and ".join(parts)
+        parts.append(
+            tr("each message is compared with {patterns:,.0f} patterns of PSUBSCRIBE", patterns=patterns)
+        )
+    return joined(tr_in("clauses", ", and "), parts)
 
 
 def top_command(checkup: Checkup, node: Node, *options: str) -> Command:

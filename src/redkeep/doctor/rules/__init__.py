@@ -58,6 +58,8 @@ from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rules.health import DEGRADED, unexplained
 from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr, with_translation
+from redkeep.messages.columns import join_lines
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding, Report, fix_lines
 from redkeep.model.health import Health
@@ -162,9 +164,13 @@ def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
     try:
         drafts = list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
-        evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
-        fix = "if the server is healthy, please report this as a bug in Redkeep"
-        return [skipped_rules([rule], ["deployment"], evidence, fix)]
+        evidence = tr(
+            "unexpected reply from a server ({kind}: {error})",
+            kind=type(error).__name__,
+            error=str(error)[:80],
+        )
+        fix = tr("if the server is healthy, please report this as a bug in Redkeep")
+        return [skipped_rules([rule], [tr("deployment")], evidence, fix)]
     return [_complete_finding(rule, draft, checkup) for draft in drafts]
 
 
@@ -177,7 +183,7 @@ def _complete_finding(rule: Rule, draft: FindingDraft, checkup: Checkup) -> Find
         "info" if accepted else draft.severity or rule.severity,
         draft.subject,
         draft.evidence,
-        f"Accepted: {accepted}. {why}" if accepted else why,
+        tr("Accepted: {accepted}. {why}", accepted=accepted, why=why) if accepted else why,
         fix_lines(fit_to_deployment(checkup, parts)),
         about=frozenset(map(str, draft.about or (draft.subject,))),
         changes=tuple(p for p in parts if isinstance(p, Command)) if draft.safe else (),
@@ -189,9 +195,14 @@ def _complete_finding(rule: Rule, draft: FindingDraft, checkup: Checkup) -> Find
 @cache
 def _explanation_on_page(rule: str) -> str:
     """Returns the first paragraph of "What it means" on the rule's page."""
-    page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
-    paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]
-    return " ".join(paragraph.replace("`", "").split())
+    english = " ".join(" ".join(_first_paragraph(rule, "en", "What it means")).split())
+    return with_translation(english, join_lines(_first_paragraph(rule, "zh", "含义")))
+
+
+def _first_paragraph(rule: str, lang: str, heading: str) -> list[str]:
+    page = Path(__file__).parents[2] / "pages" / lang / f"{rule}.md"
+    text = page.read_text(encoding="utf-8") if page.exists() else ""
+    return text.partition(f"## {heading}\n")[2].partition("\n\n")[0].replace("`", "").splitlines()
 
 
 __all__ = ["RULES", "CheckResult", "FindingDraft", "run_rules"]

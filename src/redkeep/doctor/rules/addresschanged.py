@@ -11,6 +11,7 @@ from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -36,7 +37,11 @@ def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
         node, old = moved[0]
         yield FindingDraft(
             listed(n for n, _ in moved),
-            f"{node.address} answers, but the Cluster still looks for this node at {old} (CLUSTER NODES)",
+            tr(
+                "{address} answers, but the Cluster still looks for this node at {old} (CLUSTER NODES)",
+                address=node.address,
+                old=old,
+            ),
             _meet_fix(checkup, cluster, node),
             about=(*(n for n, _ in moved), *(line.address for line in cluster.distinct_lines)),
         )
@@ -48,10 +53,17 @@ def _hosts_moved(checkup: Checkup) -> Iterator[FindingDraft]:
         nodes = [node for node in checkup.nodes if node.host == host]
         yield FindingDraft(
             host,
-            f"its address is {new}, but the deployment still uses {old} for {listed(nodes)}",
-            ("this gives all nodes the new address:", APPLY),
+            tr(
+                "its address is {new}, but the deployment still uses {old} for {nodes}",
+                new=new,
+                old=old,
+                nodes=listed(nodes),
+            ),
+            (tr("this gives all nodes the new address:"), APPLY),
             about=(host, *nodes, *(Address(old, node.address.port) for node in nodes)),
-            why="Other nodes and applications are sent to the old address. A failover to this host would not work.",
+            why=tr(
+                "Other nodes and applications are sent to the old address. A failover to this host would not work."
+            ),
         )
 
 
@@ -85,17 +97,28 @@ def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
         if sentinels:
             _, entry = sentinels[0]
             unchecked = len(entry.sentinel_details) + 1 - len(sentinels)  # a Sentinel does not list itself
-        more = f" ({unchecked} more Sentinels need this: add them to redkeep check)" if unchecked > 0 else ""
+        more = (
+            tr(" ({unchecked} more Sentinels need this: add them to redkeep check)", unchecked=unchecked)
+            if unchecked > 0
+            else ""
+        )
         yield FindingDraft(
             new.name,
-            f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
+            tr(
+                "the primary is now at {address}, but its old address {old} is still used by {dependents}",
+                address=new.address,
+                old=old,
+                dependents=listed(dependents),
+            ),
             (
-                f"point these nodes to the new address{more}:",
+                tr("point these nodes to the new address{more}:", more=more),
                 *repoint_fix(checkup, new, stranded_replicas, sentinels),
             ),
             about=(new, old, *dependents, *filter(checkup.connection_failed_at, peers)),
-            why="The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
-            "Replicas that use it get no data, and Sentinels that use it send applications there.",
+            why=tr(
+                "The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
+                "Replicas that use it get no data, and Sentinels that use it send applications there."
+            ),
         )
 
 
@@ -118,7 +141,10 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
     missing = [cluster.name_of(i) for i in cluster.lines_by_id if i not in cluster.members_by_id]
     if missing:
         return (
-            f"name all nodes at their new addresses ({len(missing)} are missing) to get the commands:",
+            tr(
+                "name all nodes at their new addresses ({count} are missing) to get the commands:",
+                count=len(missing),
+            ),
             f"redkeep check {first.address} NEW_ADDRESS:PORT ...",
         )
     meet_prefix = f"{loop_cli(checkup, [first])} CLUSTER MEET"
@@ -127,5 +153,5 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
         others = [other for other, _ in cluster.members if other is not node]
         meet = f"{meet_prefix} {checkup.ip_of(node)} {node.address.port} {view.me.bus_port}"
         meet_commands += shell_loop(others, meet)
-    advice = "introduce the nodes to each other at their new addresses, and check again after a minute:"
+    advice = tr("introduce the nodes to each other at their new addresses, and check again after a minute:")
     return advice, *meet_commands

@@ -16,6 +16,7 @@ from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_add
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.startadvice import start_advice
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -30,7 +31,9 @@ _REPAIRS = (repair_replicas, repair_sentinels, repair_cluster_nodes, monitor_usa
 def _sources(announced: Iterable[AdvertisedAddress]) -> str:
     """Returns a text such as ``CLUSTER SLOTS of a, b; INFO replication of c``."""
     by_source = by_key((a.source, node) for a in announced for node in a.advertisers)
-    return "; ".join(f"{source} of {listed(nodes)}" for source, nodes in by_source.items())
+    return "; ".join(
+        tr("{source} of {nodes}", source=source, nodes=listed(nodes)) for source, nodes in by_source.items()
+    )
 
 
 def _expected_nodes(checkup: Checkup, announced: Iterable[AdvertisedAddress]) -> list[Node]:
@@ -45,9 +48,11 @@ def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[s
     time, and reverts the change if the nodes lose contact.
     """
     if checkup.spec is not None:
-        return "check the keys `private` and `public` in the deployment file, then:", Command("redkeep apply")
+        return tr("check the keys `private` and `public` in the deployment file, then:"), Command(
+            "redkeep apply"
+        )
     if owner is None or not reachable_address(checkup, owner):
-        advice = (
+        advice = tr(
             "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
         )
         return advice, explain_command(rule_id)
@@ -55,7 +60,7 @@ def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[s
         word for name in checkup.by_vantage if name not in (HERE, THE_HOSTS) for word in ("--from", name)
     ]
     command = Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), *vantages, "--fix"]))
-    return "announce a different address. The change is reverted if its peers lose contact:", command
+    return tr("announce a different address. The change is reverted if its peers lose contact:"), command
 
 
 @rule("announce-loopback", "error", needs=("cluster", "sentinel"))
@@ -64,7 +69,7 @@ def announce_loopback(checkup: Checkup) -> Iterator[FindingDraft]:
     for address, announced in by_address.items() if serves_other_hosts(checkup) else ():
         if is_loopback(address.host):
             owner = next(iter(_expected_nodes(checkup, announced)), None)
-            evidence = f"{address} is advertised ({_sources(announced)})"
+            evidence = tr("{address} is advertised ({sources})", address=address, sources=_sources(announced))
             fix = _announce_fix(checkup, "announce-loopback", owner)
             yield FindingDraft(str(owner or address), evidence, fix, repairs=_REPAIRS)
 
@@ -75,7 +80,9 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes if checkup.spec else ():
         by_address.setdefault(node.address, [])
     has_allow_from = checkup.spec and checkup.spec.allow_from
-    accepted = "allow_from limits who may connect, and might exclude this computer" if has_allow_from else ""
+    accepted = (
+        tr("allow_from limits who may connect, and might exclude this computer") if has_allow_from else ""
+    )
     for address, announced in by_address.items():
         problems = by_key(
             ((problem, visit.connects), name)
@@ -87,14 +94,22 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
             owner = next(iter(_expected_nodes(checkup, announced)), None)
             # Docker uses 172.17 to 172.28 (default-address-pools); clouds use other parts of 172.16.0.0/12
             if any(address.host.startswith(f"172.{part}.") for part in range(17, 29)):
-                why = "Clients get this address and cannot use it: it exists only inside Docker on that host."
+                why = tr(
+                    "Clients get this address and cannot use it: it exists only inside Docker on that host."
+                )
             else:
-                why = "Clients get this address and cannot use it."
+                why = tr("Clients get this address and cannot use it.")
             yield FindingDraft(
                 str(owner or address),
-                f"{address} ({_sources(announced) or 'announced'}), from {listed(vantage_names)}: {problem}",
+                tr(
+                    "{address} ({sources}), from {places}: {problem}",
+                    address=address,
+                    sources=_sources(announced) or tr_in("address", "announced"),
+                    places=listed(vantage_names),
+                    problem=problem,
+                ),
                 _address_fix(checkup, address, owner, connects, hangs=SILENT in problem),
-                why=f"{why} They hang or fail when they need this server.",
+                why=tr("{why} They hang or fail when they need this server.", why=why),
                 accepted="" if connects else accepted,
                 about=(address, owner or address),
                 repairs=_REPAIRS,
@@ -102,11 +117,11 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connects: bool, hangs: bool) -> Fix:
-    open_port = f"open port {address.port} of {address.host} to clients"
+    open_port = tr("open port {port} of {host} to clients", port=address.port, host=address.host)
     if hangs:
         node = checkup.at(address)
         return (
-            "check the server process (stopped, swapping, a full disk, one long command)",
+            tr("check the server process (stopped, swapping, a full disk, one long command)"),
             cli(checkup, node, "PING")
             if node
             else Command(
@@ -114,7 +129,7 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
                 if checkup.spec
                 else f"redis-cli -h {shlex.quote(address.host)} -p {address.port} PING"
             ),
-            "if it still hangs, promote a replica and then restart this server",
+            tr("if it still hangs, promote a replica and then restart this server"),
         )
     if owner:
         only_port_differs = owner.address.host == address.host and owner.address.port != address.port
@@ -124,19 +139,29 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
             and owner.setting("cluster-announce-port") == str(address.port)
         ):
             change = set_and_save(checkup, owner, "cluster-announce-port", str(owner.address.port))
-            return f"{open_port}, or announce the port that answers:", change
-        return f"{open_port}, or:", *_announce_fix(checkup, "announce-unroutable", owner)
+            return tr("{open_port}, or announce the port that answers:", open_port=open_port), change
+        return tr("{open_port}, or:", open_port=open_port), *_announce_fix(
+            checkup, "announce-unroutable", owner
+        )
     if connects:
-        advice = f"check which server is at {address}, and where the expected server is now"
+        advice = tr(
+            "check which server is at {address}, and where the expected server is now", address=address
+        )
         return advice, explain_command("announce-unroutable")
     if real := _guess_real_address(checkup, address):
         return (
-            f"the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
-            f"{address.port} to clients, or check again with the real address to see the fix:",
+            tr(
+                "the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
+                "{port} to clients, or check again with the real address to see the fix:",
+                real=real,
+                port=address.port,
+            ),
             Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), str(real)])),
         )
     # the address might be correct, but its host might be switched off
-    return f"{start_advice(checkup, [address])}; if it runs, {open_port}"
+    return tr(
+        "{advice}; if it runs, {open_port}", advice=start_advice(checkup, [address]), open_port=open_port
+    )
 
 
 def _guess_real_address(checkup: Checkup, announced: Address) -> Address | None:
@@ -158,16 +183,22 @@ def _problem_at_address(
     if not visit.connects:
         return visit.detail or visit.outcome
     if visit.silent:
-        return f"it {SILENT}"
+        return tr("it {state}", state=SILENT)
     if visit.ping.startswith("DENIED"):
-        return "protected mode refuses remote clients"
+        return tr("protected mode refuses remote clients")
     node = checkup.by_id(visit.run_id)
     if node is None or node.live_view is None:  # the server there is none of the known nodes
         if visit.run_id and (owners := _expected_nodes(checkup, announced)):
-            return f"another server answers there (run ID {visit.run_id[:12]}), not {listed(owners)}"
+            return tr(
+                "another server answers there (run ID {run_id}), not {owners}",
+                run_id=visit.run_id[:12],
+                owners=listed(owners),
+            )
         default_visit = checkup.visits.get(address)
         if visit.login == "refused" and default_visit and default_visit.login == "ok":
-            return f"another server answers there: it refuses the password ({visit.login_detail})"
+            return tr(
+                "another server answers there: it refuses the password ({reply})", reply=visit.login_detail
+            )
         return ""
     run_id, sentinel_id = node.live_view.run_id, node.details.sentinel_id
     expected = {a.identity for a in announced if a.identity}
@@ -179,7 +210,12 @@ def _problem_at_address(
         or expected & {run_id, sentinel_id, node.cluster.my_id if node.cluster else ""}
     ):
         return ""
-    return f"another server answers there (run ID {run_id[:12]}, {node.role}), not {listed(expected)}"
+    return tr(
+        "another server answers there (run ID {run_id}, {role}), not {expected}",
+        run_id=run_id[:12],
+        role=tr(node.live_view.role),
+        expected=listed(expected),
+    )
 
 
 @rule("announce-differs", "warning", needs=("cluster",))
@@ -193,26 +229,39 @@ def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
         port = number(node.setting("replica-announce-port")) or node.address.port
         listed_there = [line.address for line in primary.live_view.replicas]
         if Address(configured, port) not in listed_there:
-            fix: Fix = "make it reconnect:", cli(checkup, node, "CLIENT", "KILL", "TYPE", "master")
+            fix: Fix = tr("make it reconnect:"), cli(checkup, node, "CLIENT", "KILL", "TYPE", "master")
             if (login := replication_login(node)) and why_login_refused(primary, login):
-                fix = "fix replication-auth first: after a disconnect, this replica could not authenticate again"
+                fix = tr(
+                    "fix replication-auth first: after a disconnect, this replica could not authenticate again"
+                )
             yield FindingDraft(
                 node.name,
-                f"replica-announce-ip is {configured}, but {primary.name} lists {listed(listed_there) or 'no address'} "
-                "(INFO replication)",
+                tr(
+                    "replica-announce-ip is {configured}, but {primary} lists {addresses} (INFO replication)",
+                    configured=configured,
+                    primary=primary.name,
+                    addresses=listed(listed_there) or tr("no address"),
+                ),
                 fix,
-                why="The setting has no effect before the next connection to the primary. Until then, Sentinels and clients "
-                "get the old address.",
+                why=tr(
+                    "The setting has no effect before the next connection to the primary. Until then, Sentinels and clients "
+                    "get the old address."
+                ),
                 repairs=[repair_replicas],
             )
     for node, _ in checkup.servers:
         if announcing := announcing_peers(checkup, node):
             yield FindingDraft(
                 node.name,
-                f"replica-announce-ip is empty here, but set on {listed(announcing)} (CONFIG GET)",
+                tr(
+                    "replica-announce-ip is empty here, but set on {nodes} (CONFIG GET)",
+                    nodes=listed(announcing),
+                ),
                 _announce_fix(checkup, "announce-differs", node),
-                why="As a replica, this server is listed under its NAT address, which can change in a failover. Then "
-                "clients and Sentinels are sent to a wrong address.",
+                why=tr(
+                    "As a replica, this server is listed under its NAT address, which can change in a failover. Then "
+                    "clients and Sentinels are sent to a wrong address."
+                ),
                 repairs=[repair_replicas],
             )
 
@@ -233,27 +282,34 @@ def _cluster_address_conflicts(checkup: Checkup) -> Iterator[FindingDraft]:
         if owner and (configured := owner.setting("cluster-announce-ip")):
             expected = {configured, *map(owner.setting, _CLIENT_ADDRESSES)}
             if any(address.host not in expected for address in addresses):
-                setting_note = f"; cluster-announce-ip is {configured}"
+                setting_note = tr("; cluster-announce-ip is {configured}", configured=configured)
         if len(addresses) < 2 and not setting_note:
             continue
-        evidence = "; ".join(f"{address} by {listed(nodes)}" for address, nodes in addresses.items())
+        evidence = "; ".join(
+            tr("{address} by {nodes}", address=address, nodes=listed(nodes))
+            for address, nodes in addresses.items()
+        )
         yield FindingDraft(
             str(owner or node_id),
-            f"{evidence} (CLUSTER NODES){setting_note}",
+            tr("{evidence} (CLUSTER NODES){note}", evidence=evidence, note=setting_note),
             (
-                "nodes with an old address cannot reach this node: open its bus port to them. If a node has several "
-                "addresses, announce one that all others reach",
+                tr(
+                    "nodes with an old address cannot reach this node: open its bus port to them. If a node has several "
+                    "addresses, announce one that all others reach"
+                ),
                 explain_command("announce-differs"),
             ),
             about=(*addresses, *([owner] if owner else [])),
-            why="Nodes have different addresses for this node, and send clients there. Nodes with a wrong address do not "
-            "notice if it fails or comes back.",
+            why=tr(
+                "Nodes have different addresses for this node, and send clients there. Nodes with a wrong address do not "
+                "notice if it fails or comes back."
+            ),
         )
 
 
 @rule("announce-shared", "error", needs=("cluster", "sentinel"))
 def announce_shared(checkup: Checkup) -> Iterator[FindingDraft]:
-    fix: Fix = (
+    fix: Fix = tr(
         "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
         "sentinel announce-ip and announce-port, as the NAT or the containers publish them"
     )
@@ -262,9 +318,13 @@ def announce_shared(checkup: Checkup) -> Iterator[FindingDraft]:
     owners = by_key((a.address, n.name) for a in live_addresses(checkup) if (n := checkup.by_id(a.identity)))
     shared = [address for address, names in owners.items() if len(set(names)) > 1]
     for address in shared:
-        yield FindingDraft(listed(owners[address]), f"{address}: advertised for each of these nodes", fix)
+        yield FindingDraft(
+            listed(owners[address]), tr("{address}: advertised for each of these nodes", address=address), fix
+        )
     for node, view in checkup.servers:
         for address, count in Counter(line.address for line in view.replicas).items():
             if count > 1 and address not in shared:
-                evidence = f"{address}: INFO replication of {node} lists it twice"
-                yield FindingDraft(f"{count} replicas of {node}", evidence, fix)
+                evidence = tr(
+                    "{address}: INFO replication of {node} lists it twice", address=address, node=node
+                )
+                yield FindingDraft(tr("{count} replicas of {node}", count=count, node=node), evidence, fix)

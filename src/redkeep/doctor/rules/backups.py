@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command
 from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes
@@ -20,23 +21,27 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
     if evidence := overdue_snapshot(checkup.backup, interval, now):
         command = Command(f"redkeep backup now -f {shlex.quote(checkup.target)}")
         yield FindingDraft(
-            "deployment", evidence, ("Take a backup now. If it fails, the command shows why:", command)
+            tr("deployment"),
+            evidence,
+            (tr("Take a backup now. If it fails, the command shows why:"), command),
         )
     elif evidence := overdue_writes(checkup.backup, now):
-        fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}-writes")
-        yield FindingDraft("deployment", evidence, fix)
+        fix = tr("see the log on the hosts:"), Command(f"journalctl -u {_backup_unit(checkup)}-writes")
+        yield FindingDraft(tr("deployment"), evidence, fix)
 
 
 @rule("backup-unproven", "warning")
 def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
     if checkup.backup and checkup.backup.problem:
-        evidence = f"the last backup failed on {checkup.backup.problem}"
+        evidence = tr("the last backup failed on {problem}", problem=checkup.backup.problem)
         yield FindingDraft(
-            "deployment", evidence, f"see the log on that host: journalctl -u '{_backup_unit(checkup)}*'"
+            tr("deployment"),
+            evidence,
+            tr("see the log on that host: journalctl -u '{unit}*'", unit=_backup_unit(checkup)),
         )
     elif checkup.backup and (evidence := unverified_writes(checkup.backup, checkup.time.timestamp())):
-        fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}")
-        yield FindingDraft("deployment", evidence, fix)
+        fix = tr("see the log on the hosts:"), Command(f"journalctl -u {_backup_unit(checkup)}")
+        yield FindingDraft(tr("deployment"), evidence, fix)
 
 
 def _backup_unit(checkup: Checkup) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.memoryusers import subscriptions_text, tracking_text
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
 
 
@@ -13,7 +14,7 @@ from redkeep.model.checkup import Checkup
 def subscriptions_leaking(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if evidence := subscriptions_text(node):
-            fix = (
+            fix = tr(
                 "let the application send UNSUBSCRIBE for each channel that it no longer needs. Until then, restart it "
                 "now and then: the server forgets the subscriptions of a closed connection"
             )
@@ -24,7 +25,7 @@ def subscriptions_leaking(checkup: Checkup) -> Iterator[FindingDraft]:
 def tracking_table_large(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if evidence := tracking_text(node):
-            fix = (
+            fix = tr(
                 "let clients keep their connections open, and track fewer keys (CLIENT TRACKING with OPTIN), or none "
                 "(BCAST). To shrink the table, lower tracking-table-max-keys in small steps: a large step blocks the server"
             )

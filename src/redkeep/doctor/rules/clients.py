@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, set_and_save
 from redkeep.doctor.rulehelpers.usagetexts import measured, per_second
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.sizes import duration, human
@@ -31,12 +32,12 @@ def too_many_connections(checkup: Checkup) -> Iterator[FindingDraft]:
         leaking = next((g for g in groups if _leaks(g, usage, limit)), None)
         if not near_limit and not leaking:
             continue
-        evidence = f"{connected:,} connections" + (
-            f", {connected / limit:.0%} of maxclients {limit:,}" if limit else ""
+        evidence = tr("{count:,} connections", count=connected) + (
+            tr(", {share:.0%} of maxclients {limit:,}", share=connected / limit, limit=limit) if limit else ""
         )
         if (growth := _growth(usage)) >= 2:
-            evidence += f", and {per_second(growth)} more each second"
-        fix: Fix = "make the connection pools of the applications smaller, or raise maxclients"
+            evidence += tr(", and {rate} more each second", rate=per_second(growth))
+        fix: Fix = tr("make the connection pools of the applications smaller, or raise maxclients")
         if group := leaking or next(iter(groups), None):
             evidence += f": {_group_text(group)}"
             if leaking or group.idle_for(IDLE_S) * 2 > len(group.members):
@@ -61,27 +62,36 @@ def _leaks(group: ClientGroup, usage: Usage, limit: int) -> bool:
 
 
 def _group_text(group: ClientGroup) -> str:
-    text = f"{len(group.members):,} are from {group}"
+    text = tr("{count:,} are from {group}", count=len(group.members), group=group)
     if idle := group.idle_for(IDLE_S):
-        text += (
-            f", {idle:,} of them idle for up to {duration(max(number(c.get('idle')) for c in group.members))}"
+        text += tr(
+            ", {idle:,} of them idle for up to {duration}",
+            idle=idle,
+            duration=duration(max(number(c.get("idle")) for c in group.members)),
         )
     if sum("b" in c.get("flags", "") for c in group.members) * 2 > len(group.members):
-        return f"{text}, most blocked in {group.last_command}"
-    return f"{text}, last command {group.last_command}" if group.last_command else text
+        return tr("{text}, most blocked in {command}", text=text, command=group.last_command)
+    return (
+        tr("{text}, last command {command}", text=text, command=group.last_command)
+        if group.last_command
+        else text
+    )
 
 
 def _leak_fix(checkup: Checkup, node: Node, group: ClientGroup) -> Fix:
-    advice = f"let the application at {group.address} share one client or pool, and close what it opens"
+    advice = tr(
+        "let the application at {address} share one client or pool, and close what it opens",
+        address=group.address,
+    )
     exempt = set(group.most_common("flags")) & {
         "P",
         "b",
     }  # the timeout spares subscribers and blocked clients
     if exempt or node.setting("timeout") != "0":
         return advice
-    return f"{advice}. Until then, close connections that are idle for five minutes:", set_and_save(
-        checkup, node, "timeout", "300"
-    )
+    return tr(
+        "{advice}. Until then, close connections that are idle for five minutes:", advice=advice
+    ), set_and_save(checkup, node, "timeout", "300")
 
 
 #: New connections per second that are reported. A TLS handshake takes a server about as long as 100 commands.
@@ -97,16 +107,26 @@ def connection_churn(checkup: Checkup) -> Iterator[FindingDraft]:
         if opened - _growth(usage) < (_TLS_CHURN if tls else _CHURN):
             continue
         groups = client_groups(usage.new_clients)
-        clients = f" from {listed(groups, 3)}" if groups else ""
+        clients = tr(" from {clients}", clients=listed(groups, 3)) if groups else ""
         frequent = sorted(own_work(node), key=lambda c: -c.calls_per_second)[:3]
         commands = f" ({listed(c.title for c in frequent)})" if frequent else ""
         yield FindingDraft(
             node.name,
-            f"{per_second(opened)} new connections a second{clients}{', each with a TLS handshake' if tls else ''}, "
-            f"for {per_second(commands_per_second(usage))} commands a second{commands}. The server is "
-            f"{busy_share(usage):.0%} busy (total_connections_received of INFO, CLIENT LIST)",
-            "keep connections open: create one client or pool when the application starts, not one for each request "
-            "(PHP: pconnect)",
+            tr(
+                "{opened} new connections a second{clients}{handshake}, for {rate} commands a "
+                "second{commands}. The server is {busy:.0%} busy (total_connections_received of INFO, "
+                "CLIENT LIST)",
+                opened=per_second(opened),
+                clients=clients,
+                handshake=tr(", each with a TLS handshake") if tls else "",
+                rate=per_second(commands_per_second(usage)),
+                commands=commands,
+                busy=busy_share(usage),
+            ),
+            tr(
+                "keep connections open: create one client or pool when the application starts, not one for each request "
+                "(PHP: pconnect)"
+            ),
         )
 
 
@@ -117,14 +137,21 @@ def monitor_running(checkup: Checkup) -> Iterator[FindingDraft]:
         if not monitors:
             continue
         unread, calls = sum(number(c.get("omem")) for c in monitors), commands_per_second(usage)
-        evidence = (
-            f"MONITOR runs for {listed(client_groups(monitors), 3)}, connected "
-            f"{duration(max(number(c.get('age')) for c in monitors))} ago, and copies {per_second(calls)} commands a second"
+        evidence = tr(
+            "MONITOR runs for {clients}, connected {age} ago, and copies {rate} commands a second",
+            clients=listed(client_groups(monitors), 3),
+            age=duration(max(number(c.get("age")) for c in monitors)),
+            rate=per_second(calls),
         )
         yield FindingDraft(
             node.name,
-            evidence + (f"; {human(unread)} of them wait in memory" if unread else "") + " (CLIENT LIST)",
-            ("end MONITOR:", *(cli(checkup, node, "CLIENT", "KILL", "ID", c["id"]) for c in monitors[:5])),
+            evidence
+            + (tr("; {unread} of them wait in memory", unread=human(unread)) if unread else "")
+            + tr(" (CLIENT LIST)"),
+            (
+                tr("end MONITOR:"),
+                *(cli(checkup, node, "CLIENT", "KILL", "ID", c["id"]) for c in monitors[:5]),
+            ),
             severity=None if calls >= 100 or unread else "info",
         )
 
@@ -138,11 +165,16 @@ def clients_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
         ]
         stuck = [c for c in blocked if number(c.get("idle")) >= IDLE_S]
         if waiting := [c for c in stuck if c.get("cmd") in ("wait", "waitaof")]:
-            why = f"wait for more replicas than confirm writes; {usage.now('connected_slaves'):.0f} are connected"
-            fix: Fix = "start the missing replicas, or give WAIT a smaller number of replicas and a timeout"
+            why = tr(
+                "They wait for more replicas than confirm writes; {count:.0f} are connected",
+                count=usage.now("connected_slaves"),
+            )
+            fix: Fix = tr(
+                "start the missing replicas, or give WAIT a smaller number of replicas and a timeout"
+            )
         elif waiting := [c for c in stuck if _is_plain_write(c.get("cmd", ""))]:
-            why = "wait because writes are paused (CLIENT PAUSE)"
-            fix = "if no failover is in progress, end the pause:", cli(checkup, node, "CLIENT", "UNPAUSE")
+            why = tr("They wait because writes are paused (CLIENT PAUSE)")
+            fix = tr("if no failover is in progress, end the pause:"), cli(checkup, node, "CLIENT", "UNPAUSE")
             if "paused_reason" in usage.second:
                 continue  # the rule server-refuses reports it
         elif waiting := [
@@ -150,14 +182,24 @@ def clients_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
             for c in node.details.clients
             if "b" in c.get("flags", "") and _has_queued_commands(c.get("qbuf"))
         ]:
-            why = "have further commands waiting behind it on the same connection"
-            fix = "give each blocking command a connection of its own, not one that the application shares"
+            why = tr("They have further commands waiting behind it on the same connection")
+            fix = tr(
+                "give each blocking command a connection of its own, not one that the application shares"
+            )
         else:
             continue
         group = client_groups(waiting)[0]
-        count = f"{len(waiting)} connection{'s' * (len(waiting) > 1)}"
+        count = trn("{count} connection", "{count} connections", len(waiting))
         yield FindingDraft(
-            node.name, f"blocked in {group.last_command}: {count} of {group}. They {why} (CLIENT LIST)", fix
+            node.name,
+            tr(
+                "blocked in {command}: {connections} of {clients}. {why} (CLIENT LIST)",
+                command=group.last_command,
+                connections=count,
+                clients=group,
+                why=why,
+            ),
+            fix,
         )
 
 

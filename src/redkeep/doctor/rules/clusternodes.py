@@ -14,6 +14,7 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.startadvice import start_advice
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import BUS_OFFSET, Address
@@ -40,15 +41,21 @@ def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
                 marked[marked_by].append(node_id)
         for marked_by, ids in marked.items():
             marks = [
-                f"marked {f} by {listed(by)}" for f, by in zip(_FAILURE_FLAGS, marked_by, strict=True) if by
+                tr("marked {flag} by {nodes}", flag=f, nodes=listed(by))
+                for f, by in zip(_FAILURE_FLAGS, marked_by, strict=True)
+                if by
             ]
-            evidence, addresses = f"{'; '.join(marks)} (CLUSTER NODES)", _addresses(cluster, ids)
-            fix: Fix = "open its bus port to all nodes: it is up, but the others cannot reach it"
+            evidence, addresses = (
+                tr("{evidence} (CLUSTER NODES)", evidence="; ".join(marks)),
+                _addresses(cluster, ids),
+            )
+            fix: Fix = tr("open its bus port to all nodes: it is up, but the others cannot reach it")
             if up := [cluster.name_of(node_id) for node_id in ids if node_id in cluster.members_by_id]:
-                evidence += f"; {listed(up)} answered this check"
+                evidence += tr("; {nodes} answered this check", nodes=listed(up))
             else:
-                advice = (
-                    f"{start_advice(checkup, addresses)}. It joins again by itself. If it is gone for good:"
+                advice = tr(
+                    "{advice}. It joins again by itself. If it is gone for good:",
+                    advice=start_advice(checkup, addresses),
                 )
                 fix = advice, explain_command("node-failing")
             yield FindingDraft(listed(map(cluster.name_of, ids)), evidence, fix, about=addresses)
@@ -63,10 +70,13 @@ def _addresses(cluster: Cluster, ids: list[str]) -> list[Address]:
 def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str, ...]:
     """Returns commands that make all nodes forget the first ``_MAX_FORGET`` IDs, or the reason why that is unsafe."""
     if risk := next((f"{cluster.name_of(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
-        advice = f"the other nodes must not forget this node ({risk}). How to bring it back or replace it:"
+        advice = tr(
+            "the other nodes must not forget this node ({risk}). How to bring it back or replace it:",
+            risk=risk,
+        )
         return advice, explain_command("node-failing")
     commands = forget_commands(checkup, cluster.first_node, ids[:_MAX_FORGET])
-    return "if it is gone for good, make all other nodes forget it:", *commands
+    return tr("if it is gone for good, make all other nodes forget it:"), *commands
 
 
 @rule("node-stale", "warning", needs=("cluster",))
@@ -77,7 +87,7 @@ def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _handshake_and_noaddr_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
-    why = (
+    why = tr(
         "This node no longer exists, or its bus port cannot be reached. It has no vote, and might come "
         "back later."
     )
@@ -89,14 +99,16 @@ def _handshake_and_noaddr_entries(checkup: Checkup, cluster: Cluster) -> Iterato
     # by address, because the ID changes at every attempt of a handshake
     in_handshake = by_key((str(line.address), node.name) for node, line in lines if "handshake" in line.flags)
     for nodes, addresses in _group_by_nodes(in_handshake).items():
-        fix = "open the bus port at that address. If no node runs there, the entry expires: redkeep explain node-stale"
-        evidence = f"in handshake with {listed(nodes)} (CLUSTER NODES)"
+        fix = tr(
+            "open the bus port at that address. If no node runs there, the entry expires: redkeep explain node-stale"
+        )
+        evidence = tr("in handshake with {nodes} (CLUSTER NODES)", nodes=listed(nodes))
         yield FindingDraft(listed(addresses), evidence, fix, why, about=addresses)
     without_address = by_key((line.id, node.name) for node, line in lines if "noaddr" in line.flags)
     for nodes, ids in _group_by_nodes(without_address).items():
         yield FindingDraft(
             listed(ids),
-            f"listed without an address by {listed(nodes)} (CLUSTER NODES)",
+            tr("listed without an address by {nodes} (CLUSTER NODES)", nodes=listed(nodes)),
             _forget_fix(checkup, cluster, ids),
             why,
             about=(*ids, *_addresses(cluster, ids)),
@@ -121,10 +133,16 @@ def _partly_listed_nodes(checkup: Checkup, cluster: Cluster) -> Iterator[Finding
         alive, first = [i for i in ids if i in cluster.members_by_id], checkup.by_name[names[0]]
         yield FindingDraft(
             listed(map(cluster.name_of, ids)),
-            f"not known to {listed(names)}, but known to the rest of the {total} nodes (CLUSTER NODES)",
+            tr(
+                "not known to {names}, but known to the rest of the {total} nodes (CLUSTER NODES)",
+                names=listed(names),
+                total=total,
+            ),
             _meet_fix(checkup, cluster, first, alive[0]) if alive else _forget_fix(checkup, cluster, ids),
-            why="Nodes share their node lists, so this node will reappear on all of them. Until then, "
-            "some nodes do not redirect clients to it, and do not notice if it fails.",
+            why=tr(
+                "Nodes share their node lists, so this node will reappear on all of them. Until then, "
+                "some nodes do not redirect clients to it, and do not notice if it fails."
+            ),
             about=_addresses(cluster, ids),
             repairs=[partial(forget_node, cluster, node_id) for node_id in ids],
         )
@@ -133,8 +151,11 @@ def _partly_listed_nodes(checkup: Checkup, cluster: Cluster) -> Iterator[Finding
 def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other_id: str) -> Fix:
     if slots := contested_slots(cluster, other_id):
         return (
-            f"first save the keys of {slots} slots that both this node and others claim: one side "
-            "deletes its keys when they meet",
+            tr(
+                "first save the keys of {slots} slots that both this node and others claim: one side "
+                "deletes its keys when they meet",
+                slots=slots,
+            ),
             explain_command("slots-disputed"),
         )
     return meet_command(checkup, cluster, node, other_id)
@@ -147,10 +168,15 @@ def foreign_node(checkup: Checkup) -> Iterator[FindingDraft]:
             if len({n.live_view.run_id for n in nodes if n.live_view}) > 1:
                 yield FindingDraft(
                     listed(nodes),
-                    f"the same node ID {node_id[:12]} (CLUSTER NODES) with different run IDs (INFO server)",
+                    tr(
+                        "the same node ID {node_id} (CLUSTER NODES) with different run IDs (INFO server)",
+                        node_id=node_id[:12],
+                    ),
                     _duplicate_id_fix(checkup, cluster, node_id, nodes),
-                    why="One server has a copy of the other's nodes.conf. The Cluster regards both as one node: clients "
-                    "are sent to one or the other, and each has its own data.",
+                    why=tr(
+                        "One server has a copy of the other's nodes.conf. The Cluster regards both as one node: clients "
+                        "are sent to one or the other, and each has its own data."
+                    ),
                 )
         yield from _nodes_not_in_file(checkup, cluster)
     if len(clusters(checkup)) > 1:
@@ -162,14 +188,18 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
     with_keys = [n for n in nodes if n.keys]
     empty = [n for n in nodes if not n.keys and n.role == "primary"]
     if len(with_keys) + len(empty) < len(nodes) or len(with_keys) > 1:
-        keys = listed(f"{n} has {n.keys} keys" for n in nodes)
-        advice = f"{keys}: delete nothing, and first check which server clients use"
+        keys = listed(tr("{node} has {keys} keys", node=n, keys=n.keys) for n in nodes)
+        advice = tr("{keys}: delete nothing, and first check which server clients use", keys=keys)
         return advice, explain_command("foreign-node")
     original, *copies = *with_keys, *empty
     other = next((i for i in cluster.members_by_id if i != node_id), node_id)
     fix = []
     for copy in copies:
-        advice = f"{copy} is an empty copy of {original}. It gets an ID of its own, and joins as a new node:"
+        advice = tr(
+            "{copy} is an empty copy of {original}. It gets an ID of its own, and joins as a new node:",
+            copy=copy,
+            original=original,
+        )
         fix += [
             advice,
             cli(checkup, copy, "CLUSTER", "RESET", "HARD"),
@@ -195,14 +225,16 @@ def _nodes_not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDr
         and not any(line.address in in_file for _, line in lines)
     }
     for names, ids in _group_by_nodes(foreign).items():
-        advice = (
+        advice = tr(
             "if these nodes belong here, add them to the file. Otherwise block the Cluster bus to them, then:"
         )
         yield FindingDraft(
             listed(map(cluster.name_of, ids)),
-            f"known to {listed(names)} (CLUSTER NODES), but not in the deployment file",
+            tr("known to {names} (CLUSTER NODES), but not in the deployment file", names=listed(names)),
             (advice, *_forget_fix(checkup, cluster, ids)),
-            why="Two Clusters whose nodes know each other become one: hash slots and replicas of one go to the other.",
+            why=tr(
+                "Two Clusters whose nodes know each other become one: hash slots and replicas of one go to the other."
+            ),
         )
 
 
@@ -214,31 +246,49 @@ def _nodes_of_other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) 
         if not (expected_id or checkup.spec or (main.voters and is_blank_node(node))):
             continue  # two Clusters are fine if the user gave addresses of both
         peers = len(view.nodes) - 1
-        knows = f"it knows {peers} nodes, all outside this Cluster" if peers else "it knows no other node"
-        expected = f", where {listed(n for n, _ in main.members)} expect {expected_id[:12]}"
+        knows = (
+            tr("it knows {peers} nodes, all outside this Cluster", peers=peers)
+            if peers
+            else tr("it knows no other node")
+        )
+        expected = tr(
+            ", where {nodes} expect {expected_id}",
+            nodes=listed(n for n, _ in main.members),
+            expected_id=expected_id[:12],
+        )
         yield FindingDraft(
             node.name,
-            f"its node ID is {view.my_id[:12]} (CLUSTER NODES){expected if expected_id else ''}; {knows}",
+            tr(
+                "its node ID is {my_id} (CLUSTER NODES){expected}; {knows}",
+                my_id=view.my_id[:12],
+                expected=expected if expected_id else "",
+                knows=knows,
+            ),
             _join_fix(checkup, main, node),
             about=(node, *_replaced_ids(main), *_primaries_without_replica(main)[:1])
             if is_blank_node(node)
             else (),
-            why="It belongs to another Cluster, or it has lost its nodes.conf. Clients that are sent there get the wrong "
-            "data, or none.",
+            why=tr(
+                "It belongs to another Cluster, or it has lost its nodes.conf. Clients that are sent there get the wrong "
+                "data, or none."
+            ),
         )
 
 
 def _join_fix(checkup: Checkup, main: Cluster, node: Node) -> Fix:
     if reason := meet_risk(node):
-        return f"do not join it to this Cluster: {reason}", explain_command("foreign-node")
+        return tr("do not join it to this Cluster: {reason}", reason=reason), explain_command("foreign-node")
     if checkup.spec:
-        return "redkeep apply adds it to the Cluster again"
+        return tr("redkeep apply adds it to the Cluster again")
     primaries = _primaries_without_replica(main)
     if not (primaries and primaries[0].cluster):
-        return "if this node is yours:", meet_command(checkup, main, node, main.members[0][1].my_id)
+        return tr("if this node is yours:"), meet_command(checkup, main, node, main.members[0][1].my_id)
     primary_id = primaries[0].cluster.my_id
     return (
-        f"if this node is yours, join it as the replica of {primaries[0]}, which has none:",
+        tr(
+            "if this node is yours, join it as the replica of {primary}, which has none:",
+            primary=primaries[0],
+        ),
         *forget_commands(checkup, primaries[0], _replaced_ids(main)[:_MAX_FORGET]),
         meet_command(checkup, main, node, primary_id),
         Command(f"sleep {_HANDSHAKE_S}"),
@@ -274,7 +324,9 @@ def bus_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
             if line.link_up or "handshake" in line.flags:
                 continue
             if (other := checkup.by_id(line.id)) and other is not node:
-                blocked[other.name].append(f"{node.name} (link disconnected in its CLUSTER NODES)")
+                blocked[other.name].append(
+                    tr("{node} (link disconnected in its CLUSTER NODES)", node=node.name)
+                )
     for name, sources in blocked.items():
         target = checkup.by_name.get(name)
         host, port = (target.address.host, target.address.port + BUS_OFFSET) if target else (name, 0)
@@ -282,9 +334,17 @@ def bus_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
             port = target.cluster.me.bus_port
         yield FindingDraft(
             name,
-            f"its Cluster bus port {port} cannot be reached from {listed(sources)}",
-            f"open TCP port {port} of {host} to all nodes of the Cluster, and check "
-            "cluster-announce-bus-port if the node is behind a NAT or in a container",
+            tr(
+                "its Cluster bus port {port} cannot be reached from {sources}",
+                port=port,
+                sources=listed(sources),
+            ),
+            tr(
+                "open TCP port {port} of {host} to all nodes of the Cluster, and check "
+                "cluster-announce-bus-port if the node is behind a NAT or in a container",
+                port=port,
+                host=host,
+            ),
         )
 
 
@@ -301,15 +361,18 @@ def epoch_collision(checkup: Checkup) -> Iterator[FindingDraft]:
                 continue
             # once the nodes connect, one of them takes a new epoch and wins the slots that both claim
             if slots := contested_slots(cluster, ids[0]) + contested_slots(cluster, ids[-1]):
-                advice = (
-                    f"first save the keys of {slots} slots that another node claims, too: one side deletes its keys "
-                    "when the nodes are connected"
+                advice = tr(
+                    "first save the keys of {slots} slots that another node claims, too: one side deletes its keys "
+                    "when the nodes are connected",
+                    slots=slots,
                 )
                 command = explain_command("slots-disputed")
             else:
-                advice = "open the bus ports between the nodes, and connect the nodes again:"
+                advice = tr("open the bus ports between the nodes, and connect the nodes again:")
                 command = meet_command(checkup, cluster, cluster.members_by_id[ids[0]][0], ids[-1])
-            evidence = (
-                f"config epoch {epoch} at each of {len(ids)} primaries (their own line of CLUSTER NODES)"
+            evidence = tr(
+                "config epoch {epoch} at each of {count} primaries (their own line of CLUSTER NODES)",
+                epoch=epoch,
+                count=len(ids),
             )
             yield FindingDraft(listed(map(cluster.name_of, ids)), evidence, (advice, command))

@@ -23,6 +23,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
 from redkeep.doctor.rulehelpers.ownservers import APPLY
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges
@@ -49,14 +50,21 @@ def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         unowned = [slot for slot, owner in enumerate(cluster.slot_maps[0].owners) if not owner]
         if uncovered := [slot for slot in unowned if not any(m.owners[slot] for m in cluster.slot_maps)]:
-            source = f"all {len(nodes)} nodes" if len(nodes) > 1 else nodes[0].name
-            evidence = f"{len(uncovered)} of {SLOTS} slots have no owner (CLUSTER NODES of {source})"
+            source = tr("all {count} nodes", count=len(nodes)) if len(nodes) > 1 else nodes[0].name
+            evidence = tr(
+                "{count} of {slots} slots have no owner (CLUSTER NODES of {source})",
+                count=len(uncovered),
+                slots=SLOTS,
+                source=source,
+            )
             fix: Fix = uncovered_slots_fix(checkup, cluster)
             yield FindingDraft(slots_text(uncovered), evidence, fix, about=orphaned_replicas(cluster))
         for owner, slots in _slots_of_flagged_owners(cluster, "fail").items():
             if not any(owner in finding.about for finding in without_address):
                 addresses = [line.address for _, line in cluster.lines_by_id[owner]]
-                evidence = f"their owner {cluster.name_of(owner)} is marked fail (CLUSTER NODES)"
+                evidence = tr(
+                    "their owner {owner} is marked fail (CLUSTER NODES)", owner=cluster.name_of(owner)
+                )
                 fix = owners_down_fix(checkup, cluster, [owner], addresses[:1])
                 yield FindingDraft(slots_text(slots), evidence, fix, about=addresses)
 
@@ -70,27 +78,29 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
     addresses = [str(node.address) for node in nodes]
     command: str
     if checkup.spec:
-        advice, command = "this joins them:", APPLY
+        advice, command = tr("this joins them:"), APPLY
     elif len(nodes) < _MIN_PRIMARIES:
-        advice = "run the check with all nodes to get the command that joins them:"
+        advice = tr("run the check with all nodes to get the command that joins them:")
         command = f"redkeep check {' '.join(addresses)} OTHER ..."
-    elif with_keys := [f"{node} ({node.keys} keys)" for node in nodes if node.keys]:
-        advice = f"first save the data of {listed(with_keys)}: only empty nodes can be joined"
+    elif with_keys := [tr("{node} ({keys} keys)", node=node, keys=node.keys) for node in nodes if node.keys]:
+        advice = tr("first save the data of {nodes}: only empty nodes can be joined", nodes=listed(with_keys))
         command = explain_command("slots-uncovered")
     else:
         replicas = len(nodes) // _MIN_PRIMARIES - 1
         options = ("--cluster-replicas", str(replicas)) if replicas else ()
-        advice = "join them (the command shows its plan and asks first):"
+        advice = tr("join them (the command shows its plan and asks first):")
         command = cluster_cli(checkup, nodes[0], "create", *addresses[1:], *options)
     return FindingDraft(
         listed(nodes),
-        "it lists no other node and owns no hash slot (CLUSTER NODES)"
+        tr("it lists no other node and owns no hash slot (CLUSTER NODES)")
         if len(nodes) == 1
-        else "each lists no other node and owns no hash slot (CLUSTER NODES)",
+        else tr("each lists no other node and owns no hash slot (CLUSTER NODES)"),
         (advice, command),
         about=nodes,
-        why="These servers were never joined to a Cluster, or lost their nodes.conf (a container without a volume). "
-        "Applications get: CLUSTERDOWN Hash slot not served.",
+        why=tr(
+            "These servers were never joined to a Cluster, or lost their nodes.conf (a container without a volume). "
+            "Applications get: CLUSTERDOWN Hash slot not served."
+        ),
     )
 
 
@@ -108,11 +118,16 @@ def _separate_groups(checkup: Checkup) -> FindingDraft | None:
     meet_commands = [meet(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others]
     return FindingDraft(
         listed(nodes),
-        f"together they own all slots, but they form {len(groups)} groups that do not list each other (CLUSTER NODES)",
-        ("open the bus ports between the nodes, then join the groups:", *meet_commands),
+        tr(
+            "together they own all slots, but they form {count} groups that do not list each other (CLUSTER NODES)",
+            count=len(groups),
+        ),
+        (tr("open the bus ports between the nodes, then join the groups:"), *meet_commands),
         about=(*nodes, *(line.address for group in groups for line in group.distinct_lines)),
-        why="The Cluster was not created completely: a bus port was closed, or it is not the port plus 10000. "
-        "Applications get CLUSTERDOWN.",
+        why=tr(
+            "The Cluster was not created completely: a bus port was closed, or it is not the port plus 10000. "
+            "Applications get CLUSTERDOWN."
+        ),
     )
 
 
@@ -141,11 +156,13 @@ def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[Find
             ]
             yield FindingDraft(
                 slots_text(slots),
-                f"their owner {owner[:8]} has no address (noaddr in CLUSTER NODES)",
+                tr("their owner {owner} has no address (noaddr in CLUSTER NODES)", owner=owner[:8]),
                 Command("redkeep apply") if checkup.spec else _rejoin_fix(checkup, cluster, shard, slots),
                 about=shard,
-                why="A server with a new node ID runs at the owner's address, usually because nodes.conf was lost. "
-                "Applications get CLUSTERDOWN, or MOVED to the address :0.",
+                why=tr(
+                    "A server with a new node ID runs at the owner's address, usually because nodes.conf was lost. "
+                    "Applications get CLUSTERDOWN, or MOVED to the address :0."
+                ),
             )
 
 
@@ -157,7 +174,9 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
     # If possible, send the commands to a node of another shard.
     entry_node, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
     if (replica := newest_replica(cluster, shard[0])) and replica.keys:
-        return f"promote its replica {replica}:", promote_command(checkup, cluster, replica)
+        return tr("promote its replica {replica}:", replica=replica), promote_command(
+            checkup, cluster, replica
+        )
     # without nodes.conf, a server claims the slots of the keys that it loads
     restarted = [
         node
@@ -166,14 +185,20 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
     ]
     if not restarted:
         return (
-            "run the check with all restarted servers of this shard to get the commands that join them again:",
+            tr(
+                "run the check with all restarted servers of this shard to get the commands that join them again:"
+            ),
             f"redkeep check {entry_node.address} RESTARTED:PORT ...",
         )
     node = max(restarted, key=lambda n: n.keys)
     add_slots = f"sed 's/^/CLUSTER ADDSLOTS /' | {cli(checkup, node, '--pipe')} 2>&1 | grep -v 'already busy'"
     return (
-        f"{node} has {node.keys} keys. If another server or a backup has more of this shard, use that data first. "
-        f"Otherwise give {node} the slots, remove the old IDs, and join it:",
+        tr(
+            "{node} has {keys} keys. If another server or a backup has more of this shard, use that data first. "
+            "Otherwise give {node} the slots, remove the old IDs, and join it:",
+            node=node,
+            keys=node.keys,
+        ),
         *(Command(f"seq {part.first} {part.last} | {add_slots}") for part in to_ranges(slots)),
         # these replicas are empty, and a replica cannot forget its primary
         *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.members_by_id.get(i, [])),
@@ -188,15 +213,21 @@ def slots_open(checkup: Checkup) -> Iterator[FindingDraft]:
         for (source, target), open_slots in by_key(_open_slots(cluster)).items():
             sides = by_key(((side, node.name), slot) for side, node, slot in open_slots)
             evidence = "; ".join(
-                f"{slots_text(slots)} {side} at {name}" for (side, name), slots in sides.items()
+                tr("{slots} {side} at {node}", slots=slots_text(slots), side=side, node=name)
+                for (side, name), slots in sides.items()
             )
             entry_node = next(
                 (n for i in (source, target) for n in cluster.members_by_id.get(i, [])), cluster.first_node
             )
             yield FindingDraft(
                 slots_text({slot for _, _, slot in open_slots}),
-                f"from {cluster.name_of(source)} to {cluster.name_of(target)}: {evidence} (CLUSTER NODES)",
-                ("if no move is running, finish it:", Command("redkeep reshard"))
+                tr(
+                    "from {source} to {target}: {evidence} (CLUSTER NODES)",
+                    source=cluster.name_of(source),
+                    target=cluster.name_of(target),
+                    evidence=evidence,
+                ),
+                (tr("if no move is running, finish it:"), Command("redkeep reshard"))
                 if checkup.spec
                 else (
                     *_move_keys_fix(checkup, cluster, source, target),
@@ -224,7 +255,7 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
 
     Its option ``--cluster-replace`` is unsafe: it keeps the values of the node with fewer keys, which may be old.
     """
-    advice = "if no move is running, finish it"
+    advice = tr("if no move is running, finish it")
     with_keys = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
     if source not in with_keys or target not in with_keys:  # a key can differ only if both nodes have keys
         return (f"{advice}:",)
@@ -237,8 +268,12 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
     migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
     auth = f"AUTH2 {shlex.quote(user)}" if (user := login_user_name(checkup, owner)) else "AUTH"
     return (
-        f'{advice}. A key that is on both nodes ("Target key exists") keeps the value that clients read now, from {owner}; '
-        "the value on the other node is overwritten:",
+        tr(
+            '{advice}. A key that is on both nodes ("Target key exists") keeps the value that clients '
+            "read now, from {owner}; the value on the other node is overwritten:",
+            advice=advice,
+            owner=owner,
+        ),
         Command(f"for slot in {' '.join(slots)}; do"),
         Command(f"{client} CLUSTER SETSLOT $slot MIGRATING {shlex.quote(target)}"),
         Command(f"{client} --no-raw CLUSTER GETKEYSINSLOT $slot {owner.keys} |"),
@@ -254,18 +289,24 @@ def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         for slots, opinions in _disputes(cluster):
             evidence = "; ".join(
-                f"{listed(map(cluster.name_of, owners))} owns them according to {listed(nodes)}"
+                tr(
+                    "{owners} owns them according to {nodes}",
+                    owners=listed(map(cluster.name_of, owners)),
+                    nodes=listed(nodes),
+                )
                 if any(owners)
-                else f"no node owns them according to {listed(nodes)}"
+                else tr("no node owns them according to {nodes}", nodes=listed(nodes))
                 for owners, nodes in opinions
             )
             fix = (
-                "check which node has the keys, because the node that loses a slot deletes its keys in that slot:",
+                tr(
+                    "check which node has the keys, because the node that loses a slot deletes its keys in that slot:"
+                ),
                 *on_every_node(checkup, cluster.first_node, "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])),
-                "then open the bus ports between the nodes. If the conflict remains:",
+                tr("then open the bus ports between the nodes. If the conflict remains:"),
                 explain_command("slots-disputed"),
             )
-            yield FindingDraft(slots_text(slots), f"{evidence} (CLUSTER NODES)", fix)
+            yield FindingDraft(slots_text(slots), tr("{evidence} (CLUSTER NODES)", evidence=evidence), fix)
 
 
 def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str], list[Node]]]]]:
@@ -313,11 +354,18 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[FindingDraft]:
         elif no_replica := [node for node, count in primaries if not count and not checkup.replicas_of(node)]:
             # do not move keys to a primary without a replica
             fix = (
-                f"first give {listed(no_replica)} a replica. To rebalance only the other primaries:",
+                tr(
+                    "first give {primaries} a replica. To rebalance only the other primaries:",
+                    primaries=listed(no_replica),
+                ),
                 rebalance(),
             )
         shares = listed(f"{node} {count}" for node, count in outliers)
-        evidence = f"slots: {shares}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)"
+        evidence = tr(
+            "slots: {shares}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)",
+            shares=shares,
+            average=average,
+        )
         yield FindingDraft(listed(node for node, _ in outliers), evidence, fix)
 
 

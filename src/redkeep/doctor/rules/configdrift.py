@@ -9,6 +9,7 @@ from datetime import datetime
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.downnodes import down_nodes
 from redkeep.doctor.rulehelpers.settingdifferences import SettingDifference, setting_differences
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import Command, listed
@@ -26,14 +27,19 @@ def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if diffs := list(setting_differences(node)):
             edited_at = _edit_time(checkup, node)
-            evidence = listed((d.describe(_FILE_PLACEHOLDER) for d in diffs), limit=4, between="; ")
-            evidence += _describe_cause(node, diffs, edited_at)
+            evidence = _drift_evidence(checkup, node, _FILE_PLACEHOLDER)
             groups[evidence, tuple(d.name for d in diffs), bool(edited_at)].append(node)
-    for (evidence, names, was_edited), nodes in groups.items():
-        files = list(dict.fromkeys(n.process.config_file if n.process else "its file" for n in nodes))
-        file = files[0] if len(files) == 1 else f"its file ({listed(files, limit=2)})"
+    for (_, names, was_edited), nodes in groups.items():
+        files = list(dict.fromkeys(n.process.config_file if n.process else tr("its file") for n in nodes))
+        file = files[0] if len(files) == 1 else tr("its file ({files})", files=listed(files, limit=2))
         fix = _drift_fix(checkup, nodes, set(names), was_edited)
-        yield FindingDraft(listed(nodes), evidence.replace(_FILE_PLACEHOLDER, file), fix)
+        yield FindingDraft(listed(nodes), _drift_evidence(checkup, nodes[0], file), fix)
+
+
+def _drift_evidence(checkup: Checkup, node: Node, file: str) -> str:
+    diffs = list(setting_differences(node))
+    evidence = listed((d.describe(file) for d in diffs), limit=4, between="; ")
+    return evidence + _describe_cause(node, diffs, _edit_time(checkup, node))
 
 
 def _edit_time(checkup: Checkup, node: Node) -> datetime | None:
@@ -53,26 +59,37 @@ def _describe_cause(node: Node, diffs: list[SettingDifference], edited_at: datet
     if not file_diffs or node.process is None or node.process.file_changed is None:
         return ""
     if all(d.by_server for d in file_diffs):
-        return "; the server wrote its file itself (CONFIG REWRITE), and the setting was changed after that"
+        return tr(
+            "; the server wrote its file itself (CONFIG REWRITE), and the setting was changed after that"
+        )
     if edited_at is not None:
-        return f"; the file was changed {edited_at:%Y-%m-%d %H:%M} UTC, after the server's start"
+        return tr(
+            "; the file was changed {edited_at:%Y-%m-%d %H:%M} UTC, after the server's start",
+            edited_at=edited_at,
+        )
     if number(node.info.get("uptime_in_seconds"), -1) >= 0:
-        return "; the file is older than the server's start, so this was set at run time (CONFIG SET)"
+        return tr("; the file is older than the server's start, so this was set at run time (CONFIG SET)")
     return ""
 
 
 def _drift_fix(checkup: Checkup, nodes: list[Node], names: set[str], edited: bool) -> str:
     """Returns advice but no command, because the difference might be intended."""
     if checkup.spec:
-        return "redkeep apply restores the values of the deployment file. To keep the running values, add them there first"
+        return tr(
+            "redkeep apply restores the values of the deployment file. To keep the running values, add them there first"
+        )
     view = nodes[0].live_view
     if edited and view and names <= immutable_settings(view.engine):
-        return "these settings need a restart. Restart replicas first, and a primary only after a failover"
-    keep = "CONFIG REWRITE saves the running values"
+        return tr(
+            "these settings need a restart. Restart replicas first, and a primary only after a failover"
+        )
+    keep = tr("CONFIG REWRITE saves the running values")
     if names & {"appendonly", "save"}:
-        keep += ", even if that means weaker persistence: compare appendonly and save first"
-    return (
-        f"decide which value is right. {keep}; CONFIG SET restores a value from the file, on {listed(nodes)}"
+        keep += tr(", even if that means weaker persistence: compare appendonly and save first")
+    return tr(
+        "decide which value is right. {keep}; CONFIG SET restores a value from the file, on {nodes}",
+        keep=keep,
+        nodes=listed(nodes),
     )
 
 
@@ -80,42 +97,46 @@ def _drift_fix(checkup: Checkup, nodes: list[Node], names: set[str], edited: boo
 def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
     if migration := checkup.migration:
         yield FindingDraft(
-            "migration",
+            tr("migration"),
             migration.text,
-            ("this command continues the migration:", Command(migration.next)),
+            (tr("this command continues the migration:"), Command(migration.next)),
             severity="info" if migration.healthy else None,
-            why="Roles and failover are checked again after the migration.",
+            why=tr("Roles and failover are checked again after the migration."),
         )
     if checkup.plan_error:
         yield FindingDraft(
-            "deployment",
-            f"it cannot be compared with its file: {checkup.plan_error}",
-            ("this shows what to do:", Command("redkeep plan")),
-            why="Until this is solved, redkeep apply cannot repair the deployment.",
+            tr("deployment"),
+            tr("it cannot be compared with its file: {plan_error}", plan_error=checkup.plan_error),
+            (tr("this shows what to do:"), Command("redkeep plan")),
+            why=tr("Until this is solved, redkeep apply cannot repair the deployment."),
         )
     if checkup.steps:
         unreachable = any(node.live_view is None for node in checkup.nodes)
         broken = unreachable or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
-        nodes = [s.node or s.host or "deployment" for s in checkup.steps]
+        nodes = [s.node or s.host or tr("deployment") for s in checkup.steps]
         reasons = [f"{s.node or s.host}: {s.why}" if s.node or s.host else s.why for s in checkup.steps]
         yield FindingDraft(
             listed(nodes),
             listed(reasons, limit=3, between="; "),
-            ("this command repairs the deployment:", Command("redkeep apply")),
+            (tr("this command repairs the deployment:"), Command("redkeep apply")),
             severity=None if broken else "warning",
             about=nodes,
-            why="The deployment does not match its file.",
+            why=tr("The deployment does not match its file."),
         )
     for name, addresses in checkup.returned_hosts.items():
         yield FindingDraft(
             name,
-            "the host is no longer in the deployment file, but its old servers still run",
-            ("this stops them, and keeps their data:", Command("redkeep apply")),
+            tr("the host is no longer in the deployment file, but its old servers still run"),
+            (tr("this stops them, and keeps their data:"), Command("redkeep apply")),
             about=(name, *addresses),
-            why="Applications with old addresses might write to these servers, and the host's Sentinel might vote.",
+            why=tr(
+                "Applications with old addresses might write to these servers, and the host's Sentinel might vote."
+            ),
         )
     down = {node.host for node in down_nodes(checkup)}
     for host in checkup.skipped_hosts:
         if host.purpose == "host" and host.name not in down:
-            why = "Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change or repair them."
+            why = tr(
+                "Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change or repair them."
+            )
             yield FindingDraft(host.name, host.reason, host.next, why)

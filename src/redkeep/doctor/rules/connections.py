@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_and_save
+from redkeep.messages import tr
 from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
@@ -28,15 +29,18 @@ def maxclients_reached(checkup: Checkup) -> Iterator[FindingDraft]:
 def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
     """Returns a fix that closes connections through the kernel, because the server also refuses redis-cli."""
     if checkup.spec:
-        return "this closes the connections, and the application reconnects:", Command("redkeep apply")
+        return tr("this closes the connections, and the application reconnects:"), Command("redkeep apply")
     port = f'"sport = :{node.address.port}"'
     client_addresses = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
     busiest_address = f'{client_addresses} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
     return (
-        f"as root on {node.host}, close the connections of the busiest client address. All clients at that address, "
-        "including replicas and Sentinels, must connect again:",
+        tr(
+            "as root on {host}, close the connections of the busiest client address. All clients at that address, "
+            "including replicas and Sentinels, must connect again:",
+            host=node.host,
+        ),
         on_host(checkup, node, f'a=$({busiest_address}); ss -HKtn dst "${{a:?}}" {port} | tail -3'),
-        "then fix the connection leak of the application at that address. If nothing is closed:",
+        tr("then fix the connection leak of the application at that address. If nothing is closed:"),
         explain_command("maxclients-reached"),
     )
 

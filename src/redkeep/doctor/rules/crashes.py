@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.failovers import Failover, failovers
 from redkeep.model.finding import Command, by_key, listed
@@ -33,18 +34,22 @@ def server_crashed(checkup: Checkup) -> Iterator[FindingDraft]:
         crashes = [end for end in ends if end.kind in ("crashed", "oom")]
         last = (crashes or ends)[-1]
         ago = seconds_ago(checkup, last)
-        evidence = f"{duration(ago)} ago it {last.text}"
+        evidence = tr("{ago} ago it {event}", ago=duration(ago), event=last.text)
         if len(ends) > 1:
             span = duration(seconds_ago(checkup, ends[0]))
-            verb = "crashed" if all(end.kind == "crashed" for end in ends) else "ended without a request"
-            evidence = f"it {verb} {len(ends)} times in {span}. {evidence}"
+            times = (
+                tr("it crashed {count} times in {span}")
+                if all(end.kind == "crashed" for end in ends)
+                else tr("it ended without a request {count} times in {span}")
+            )
+            evidence = times.format(count=len(ends), span=span) + ". " + evidence
         if failover := next((f for f in checkup.cached(failovers) if f.cause == last), None):
-            evidence += f". A failover to {failover.promoted or 'a replica'} followed"
+            evidence += tr(". A failover to {node} followed", node=failover.promoted or tr("a replica"))
         repeats = len(crashes) > 1 and ago < _RECENT_S and node.live_view
         yield FindingDraft(
             node.name,
-            f"{evidence} (its logs)",
-            (*_crash_fix(checkup, node, last), *_log_command(checkup, "what else happened at that time:")),
+            tr("{evidence} (its logs)", evidence=evidence),
+            (*_crash_fix(checkup, node, last), *_log_command(checkup)),
             severity="error" if repeats else None,
             past=not repeats,
         )
@@ -53,35 +58,43 @@ def server_crashed(checkup: Checkup) -> Iterator[FindingDraft]:
 def _crash_fix(checkup: Checkup, node: Node, death: LogEvent) -> tuple[str, ...]:
     if death.kind == "oom" or "refused it more memory" in death.text:
         return (
-            "give the server a maxmemory that fits its host or container, and see what else takes memory there:",
+            tr(
+                "give the server a maxmemory that fits its host or container, and see what else takes memory there:"
+            ),
             on_host(checkup, node, "ps -eo rss,args --sort=-rss | head"),
         )
     if WITH_HOST in death.text:
-        return ("ask the host's provider or its console why the host failed",)
+        return (tr("ask the host's provider or its console why the host failed"),)
     if death.kind != "crashed":
         return (
-            "if you did not kill it, look for the kernel's OOM killer, or for a health check or a stop timeout that "
-            "sends SIGKILL:",
+            tr(
+                "if you did not kill it, look for the kernel's OOM killer, or for a health check or a stop timeout that "
+                "sends SIGKILL:"
+            ),
             on_host(checkup, node, "dmesg -T | grep -i 'killed process' | tail"),
         )
-    advice = "install the newest patch release of the engine and its modules"
+    advice = tr("install the newest patch release of the engine and its modules")
     if "signal came from" in death.text:
-        advice = "find the program that sent the signal, such as a watchdog"
+        advice = tr("find the program that sent the signal, such as a watchdog")
     elif "it was running" in death.text:
-        advice = f"stop that command in the application, and {advice}"
+        advice = tr("stop that command in the application, and {advice}", advice=advice)
     file = node.setting("logfile") or (node.log.file if node.log else "")
     if not file.startswith("/"):
-        return (f"{advice}. The server's log has the details",)
+        return (tr("{advice}. The server's log has the details", advice=advice),)
     show = f"grep -a -A 40 -E 'BUG REPORT START' {shlex.quote(file)} | tail -n 41"
-    return f"{advice}. The crash report has the details:", on_host(checkup, node, show)
+    return tr("{advice}. The crash report has the details:", advice=advice), on_host(checkup, node, show)
 
 
-def _log_command(checkup: Checkup, advice: str) -> tuple[str, ...]:
+def _log_command(checkup: Checkup) -> tuple[str, ...]:
     if "://" not in checkup.target:
         file = [] if checkup.target == "redkeep.yaml" else ["-f", checkup.target]
-        return advice, Command(shlex.join(["redkeep", "log", *file]))
+        return tr("what else happened at that time:"), Command(shlex.join(["redkeep", "log", *file]))
     logins = dict.fromkeys(host.login for host in checkup.hosts.values() if host.login)
-    return (f"redkeep log shows {advice.rstrip(':')}. Give it the same address{' and --ssh' * bool(logins)}",)
+    return (
+        tr("redkeep log shows what else happened at that time. Give it the same address and --ssh")
+        if logins
+        else tr("redkeep log shows what else happened at that time. Give it the same address"),
+    )
 
 
 @rule("server-restarted", "info")
@@ -100,15 +113,27 @@ def server_restarted(checkup: Checkup) -> Iterator[FindingDraft]:
     for (by_systemd, inspected), starts in by_key(young).items():
         node, start = min(starts, key=lambda pair: uptimes[pair[0].name])
         uptime = uptimes[node.name]
-        older = f". Other nodes have run for {duration(oldest)}" if oldest - uptime > _TOGETHER_S else ""
-        fix = "if you did not start it, let Redkeep read its log: add --ssh USER@HOST, or run the check on that host"
+        older = (
+            tr(". Other nodes have run for {oldest}", oldest=duration(oldest))
+            if oldest - uptime > _TOGETHER_S
+            else ""
+        )
+        fix = tr(
+            "if you did not start it, let Redkeep read its log: add --ssh USER@HOST, or run the check on that host"
+        )
         if inspected:
-            fix = (
+            fix = tr(
                 "if you did not start it, read its log. Redkeep needs a readable logfile with loglevel notice"
             )
         yield FindingDraft(
             listed(n for n, _ in starts),
-            f"{duration(uptime)} ago {node if len(starts) > 1 else 'it'} {start.text}{older} (INFO server)",
+            tr(
+                "{uptime} ago {node} {event}{older} (INFO server)",
+                uptime=duration(uptime),
+                node=node if len(starts) > 1 else tr_in("node", "it"),
+                event=start.text,
+                older=older,
+            ),
             fix,
             severity="warning" if by_systemd else None,
             about=[n for n, _ in starts],
@@ -131,18 +156,20 @@ def failover_happened(checkup: Checkup) -> Iterator[FindingDraft]:
     for same in by_key((failover.nodes[0].name, failover) for failover in recent).values():
         last = next((failover for failover in reversed(same) if failover.cause), same[-1])
         ago = seconds_ago(checkup, last.event)
-        evidence = f"{duration(ago)} ago: {last.event.text}"
+        evidence = tr("{ago} ago: {event}", ago=duration(ago), event=last.event.text)
         if last.cause is None:
-            known = "The old primary did not answer, and no crash or long command explains that"
-            evidence += f". {known if last.logged else 'Whether it was planned is not known'}"
+            known = tr("The old primary did not answer, and no crash or long command explains that")
+            evidence += ". " + (known if last.logged else tr("Whether it was planned is not known"))
         if len(same) > 1:
-            evidence += (
-                f". There were {len(same)} failovers in {duration(seconds_ago(checkup, same[0].event))}"
+            evidence += tr(
+                ". There were {count} failovers in {duration}",
+                count=len(same),
+                duration=duration(seconds_ago(checkup, same[0].event)),
             )
-        sources = ["the logs" if last.logged else "INFO, CLIENT LIST"]
+        sources = [tr("the logs") if last.logged else "INFO, CLIENT LIST"]
         sources += ["SLOWLOG"] if last.cause and last.cause.seconds else []
         yield FindingDraft(
-            last.cause.subject if last.cause else last.promoted or "deployment",
+            last.cause.subject if last.cause else last.promoted or tr("deployment"),
             f"{evidence} ({', '.join(sources)})",
             _failover_fix(checkup, last),
             severity="info" if last.planned is None or (ago > _RECENT_S and len(same) == 1) else None,
@@ -154,13 +181,17 @@ def _failover_fix(checkup: Checkup, failover: Failover) -> Fix:
     advice: Sequence[str]
     if failover.cause and failover.cause.seconds:
         advice = (
-            "a server answers no health check while it runs a command. Split that work into short commands, or run "
-            "it on a copy of the data. A longer failure detection time would also delay real failovers",
+            tr(
+                "a server answers no health check while it runs a command. Split that work into short commands, or run "
+                "it on a copy of the data. A longer failure detection time would also delay real failovers"
+            ),
         )
     elif failover.cause and failover.cause.kind == "slow":
-        advice = ("remove what blocked the old primary: a long script, or a slow disk",)
+        advice = (tr("remove what blocked the old primary: a long script, or a slow disk"),)
     elif failover.logged:
-        advice = ("check the old primary's host for that time: network, a paused virtual machine, swapping",)
+        advice = (
+            tr("check the old primary's host for that time: network, a paused virtual machine, swapping"),
+        )
     else:
-        return "if you did not ask for it, let Redkeep read the logs: add --ssh USER@HOST for each host"
-    return (*advice, *_log_command(checkup, "what else happened at that time:"))
+        return tr("if you did not ask for it, let Redkeep read the logs: add --ssh USER@HOST for each host")
+    return (*advice, *_log_command(checkup))

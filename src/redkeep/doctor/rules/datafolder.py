@@ -8,6 +8,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli, snapshot_caveat
 from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 
 
@@ -17,20 +18,32 @@ def data_folder_missing(checkup: Checkup) -> Iterator[FindingDraft]:
     for name, folder in checkup.missing_folders.items():
         node = checkup.by_name[name]
         facts, visit = checkup.facts_of(node), checkup.visit(node)
-        state = "was emptied" if facts and folder in facts.existing_paths else "is missing"
-        running = "; the process still runs" if node.live_view or (visit and visit.connects) else ""
+        state = tr("was emptied") if facts and folder in facts.existing_paths else tr("is missing")
+        running = tr("; the process still runs") if node.live_view or (visit and visit.connects) else ""
         fix = [
-            "if the folder is on a disk that is not mounted, mount it. Otherwise this sets the node up again:",
+            tr(
+                "if the folder is on a disk that is not mounted, mount it. Otherwise this sets the node up again:"
+            ),
             APPLY,
         ]
         if running and node not in sentinel_nodes(checkup) and not _has_other_copy(checkup, node):
             save = cli(checkup, node, "--rdb", f"copy-{node.host}-{node.address.port}.rdb")
             fix[:0] = (
-                "its keys might exist only in its memory. First save them to this computer:",
+                tr("its keys might exist only in its memory. First save them to this computer:"),
                 save,
                 *snapshot_caveat(node),
             )
-        yield FindingDraft(name, f"its data folder {folder} on {node.host} {state}{running}", fix)
+        yield FindingDraft(
+            name,
+            tr(
+                "its data folder {folder} on {host} {state}{running}",
+                folder=folder,
+                host=node.host,
+                state=state,
+                running=running,
+            ),
+            fix,
+        )
 
 
 def _has_other_copy(checkup: Checkup, node: Node) -> bool:

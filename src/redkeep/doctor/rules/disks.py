@@ -9,6 +9,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.usagetexts import short_time
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human
@@ -27,11 +28,20 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
             if disk.free < needed:
                 yield FindingDraft(
                     host.name,
-                    f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
-                    f"rewrites of {listed(n for n, _, _ in servers)} might need {human(needed)}",
+                    tr(
+                        "{free} of {size} are free in {folder}; the next snapshots or "
+                        "rewrites of {servers} might need {needed}",
+                        free=human(disk.free),
+                        size=human(disk.size),
+                        folder=disk.folder,
+                        servers=listed(n for n, _, _ in servers),
+                        needed=human(needed),
+                    ),
                     (
-                        "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
-                        "nodes.conf). The largest files:",
+                        tr(
+                            "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
+                            "nodes.conf). The largest files:"
+                        ),
                         Command(f"du -xah {shlex.quote(disk.folder)} | sort -h | tail"),
                     ),
                 )
@@ -49,13 +59,21 @@ def disk_slow(checkup: Checkup) -> Iterator[FindingDraft]:
         if now and node.usage and node.setting("appendfsync") == "always":
             yield FindingDraft(
                 node.name,
-                f"each write waits for the disk (appendfsync always), and so do all other commands: a PING takes "
-                f"{short_time(node.usage.round_trip)}, while the server is {busy_share(node.usage):.0%} busy",
+                tr(
+                    "each write waits for the disk (appendfsync always), and so do all other commands: a PING takes "
+                    "{round_trip}, while the server is {busy:.0%} busy",
+                    round_trip=short_time(node.usage.round_trip),
+                    busy=busy_share(node.usage),
+                ),
                 (
-                    "use a faster disk, or write to it once a second (if the host fails, up to 2 s of writes are lost):",
+                    tr(
+                        "use a faster disk, or write to it once a second (if the host fails, up to 2 s of writes are lost):"
+                    ),
                     set_and_save(checkup, node, "appendfsync", "everysec"),
                 ),
-                why="The server runs no command while it waits for fsync, so the disk limits the number of writes.",
+                why=tr(
+                    "The server runs no command while it waits for fsync, so the disk limits the number of writes."
+                ),
             )
         if node.setting("appendfsync") != "everysec" or not (
             now or delayed >= max(_MIN_DELAYED, uptime / _HOUR_S)
@@ -63,16 +81,24 @@ def disk_slow(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         yield FindingDraft(
             node.name,
-            f"its disk was too slow {delayed} times in {duration(uptime)}: the server waited more than 2 s for an fsync "
-            "(aof_delayed_fsync of INFO persistence)"
+            tr(
+                "its disk was too slow {delayed} times in {uptime}: the server waited more than 2 s for an fsync "
+                "(aof_delayed_fsync of INFO persistence)",
+                delayed=delayed,
+                uptime=duration(uptime),
+            )
             if delayed
-            else "commands wait while an fsync is pending (aof_pending_bio_fsync of INFO persistence)",
-            "use a faster disk. Until then, write `appendfsync: no` into the deployment file (if the host fails, up to 30 s "
-            "of writes are lost), and run redkeep apply"
+            else tr("commands wait while an fsync is pending (aof_pending_bio_fsync of INFO persistence)"),
+            tr(
+                "use a faster disk. Until then, write `appendfsync: no` into the deployment file (if the "
+                "host fails, up to 30 s of writes are lost), and run redkeep apply"
+            )
             if checkup.spec
             else (
-                "use a faster or dedicated disk. Until then, do not wait for fsync (if the host fails, up to 30 s "
-                "of writes are lost):",
+                tr(
+                    "use a faster or dedicated disk. Until then, do not wait for fsync (if the host fails, up to 30 s "
+                    "of writes are lost):"
+                ),
                 set_and_save(checkup, node, "appendfsync", "no"),
             ),
             past=not now,

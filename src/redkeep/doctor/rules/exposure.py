@@ -12,11 +12,14 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import by_key, listed
 from redkeep.model.privateranges import is_public
 
-_ALLOW_FROM = "write the addresses of your applications under `allow_from` in the deployment file, then run redkeep apply"
+_ALLOW_FROM = tr(
+    "write the addresses of your applications under `allow_from` in the deployment file, then run redkeep apply"
+)
 
 
 @rule("protected-mode-off", "warning", needs=("config",))
@@ -32,16 +35,18 @@ def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
             passwordless = visit.allows_anonymous
         if passwordless:
             if checkup.spec is None:
-                fix = (
+                fix = tr(
                     "set a password first (see no-password), then check again. Without a password, protected mode "
                     "refuses every remote client"
                 )
-            yield FindingDraft(node.name, "protected-mode no (CONFIG GET), and no password is set", fix)
+            yield FindingDraft(node.name, tr("protected-mode no (CONFIG GET), and no password is set"), fix)
         elif listens_on_all_addresses(node) and any(
             map(is_public, (checkup.ip_of(node), *(facts.addresses if facts else ())))
         ):
-            bind = node.setting("bind") or "(all)"
-            evidence = f"protected-mode no (CONFIG GET), bind {bind}, and the host has a public address"
+            bind = node.setting("bind") or tr("(all)")
+            evidence = tr(
+                "protected-mode no (CONFIG GET), bind {bind}, and the host has a public address", bind=bind
+            )
             password_confirmed = bool(visit and visit.ping)
             yield FindingDraft(node.name, evidence, fix, safe=password_confirmed)
 
@@ -57,11 +62,14 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
     for address, vantage_names in vantages.items():
         yield FindingDraft(
             str(address),
-            f"the Cluster bus is reachable from {listed(vantage_names)}, without TLS",
+            tr("the Cluster bus is reachable from {places}, without TLS", places=listed(vantage_names)),
             _ALLOW_FROM
             if checkup.spec
-            else f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
-            "redkeep explain bus-exposed",
+            else tr(
+                "let only the nodes of the Cluster reach port {port} (security group), or encrypt the bus: "
+                "redkeep explain bus-exposed",
+                port=address.port,
+            ),
         )
 
 
@@ -75,9 +83,15 @@ def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
         ):
             yield FindingDraft(
                 node.name,
-                f"is reachable from {listed(vantage_names)} without TLS{address_suffix(node)}",
+                tr(
+                    "is reachable from {places} without TLS{address}",
+                    places=listed(vantage_names),
+                    address=address_suffix(node),
+                ),
                 _ALLOW_FROM
                 if checkup.spec
-                else "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
-                "tls-cert-file, tls-key-file, tls-ca-cert-file)",
+                else tr(
+                    "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
+                    "tls-cert-file, tls-key-file, tls-ca-cert-file)"
+                ),
             )

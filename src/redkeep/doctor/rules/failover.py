@@ -31,6 +31,7 @@ from redkeep.doctor.rulehelpers.timeouts import (
     down_after_ms,
     node_timeout_ms,
 )
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 
@@ -50,29 +51,41 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
     for (user, rights), nodes in by_missing_rights.items():
         denied = listed(right.upper().replace("|", " ") for right in rights)
         source = "ACL DRYRUN" if nodes[0].details.missing_sentinel_rights else "ACL LIST"
-        evidence = f"Sentinels log in as {user} (CLIENT LIST), and {user} may not use {denied} ({source})"
+        evidence = tr(
+            "Sentinels log in as {user} (CLIENT LIST), and {user} may not use {denied} ({source})",
+            user=user,
+            denied=denied,
+            source=source,
+        )
         fix = [command for node in nodes for command in missing_rights_fix(checkup, node, user, rights)]
         yield FindingDraft(listed(nodes), evidence, fix)
     by_missing_commands = by_key((tuple(renamed_commands(checkup, n)), n) for n, _ in checkup.servers)
     for missing, nodes in by_missing_commands.items():
         if missing and checkup.sentinels:
             names = listed(missing).upper()
-            evidence = f"no command {names} (COMMAND INFO): renamed, but the Sentinels still use the old name"
+            evidence = tr(
+                "no command {names} (COMMAND INFO): renamed, but the Sentinels still use the old name",
+                names=names,
+            )
             yield FindingDraft(listed(nodes), evidence, _rename_fix(checkup, nodes, missing), about=nodes)
     if renamed := renamed_sentinel_command(checkup):
-        why = (
+        why = tr(
             "Sentinels ask each other for votes with this command, so no failover can happen. Clients need it to find "
             "the primary."
         )
-        yield FindingDraft("Sentinels", renamed.evidence, renamed.fix, why)
+        yield FindingDraft(tr("Sentinels"), renamed.evidence, renamed.fix, why)
     yield from _isolated_sentinels(checkup)
     for name, tilted in sentinels_in_tilt(checkup).items():
         yield FindingDraft(
             name,
-            f"{listed(tilted)}: TILT mode (INFO sentinel)",
-            "wait 30 s and check again. If TILT returns, sync the clock with chrony (timedatectl), and check whether the "
-            "host is overloaded (uptime)",
-            why="The Sentinels' clock jumped, or they were blocked for 2 s or longer. They start no failover for 30 s.",
+            tr("{sentinels}: TILT mode (INFO sentinel)", sentinels=listed(tilted)),
+            tr(
+                "wait 30 s and check again. If TILT returns, sync the clock with chrony (timedatectl), "
+                "and check whether the host is overloaded (uptime)"
+            ),
+            why=tr(
+                "The Sentinels' clock jumped, or they were blocked for 2 s or longer. They start no failover for 30 s."
+            ),
         )
 
 
@@ -85,10 +98,13 @@ def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> 
             for sentinel, entry in checkup.monitored
             for name in missing
         ]
-    files = listed(node.info.get("config_file") or "its configuration file" for node in nodes)
-    return (
-        f"remove the lines rename-command {listed(missing).upper()} from {files}, and {restart_advice(checkup)}. "
-        "To deny these commands to the application, remove them from its user: redkeep explain dangerous-commands"
+    files = listed(node.info.get("config_file") or tr("its configuration file") for node in nodes)
+    return tr(
+        "remove the lines rename-command {commands} from {files}, and {restart}. "
+        "To deny these commands to the application, remove them from its user: redkeep explain dangerous-commands",
+        commands=listed(missing).upper(),
+        files=files,
+        restart=restart_advice(checkup),
     )
 
 
@@ -103,21 +119,31 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[FindingDraft]:
             if (sentinel.name, primary.name) not in refused
         )
         for name, sentinels in isolated.items():
-            fix = f"allow the hosts of these Sentinels to connect to {primary.address} (firewall, bind)"
+            fix = tr(
+                "allow the hosts of these Sentinels to connect to {address} (firewall, bind)",
+                address=primary.address,
+            )
             visit = checkup.visit(primary)  # the result of this check's attempt to connect
             if visit and visit.tls and not all((v := checkup.visit(s)) and v.tls for s in sentinels):
-                fix = (
+                fix = tr(
                     "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart the Sentinels: "
                     "tls-replication yes; tls-ca-cert-file with the CA of the servers"
                 )
             yield FindingDraft(
                 name,
-                f"{listed(sentinels)} report the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
-                "this check",
+                tr(
+                    "{sentinels} report the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
+                    "this check",
+                    sentinels=listed(sentinels),
+                    primary=primary,
+                    name=name,
+                ),
                 fix,
                 about=(primary, *sentinels),
-                why="Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing "
-                "when a failover is needed.",
+                why=tr(
+                    "Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing "
+                    "when a failover is needed."
+                ),
             )
 
 
@@ -131,15 +157,19 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             replicas = [n for n in view.cluster.nodes if n.primary_id == view.cluster.my_id]
             if view.cluster.me.slots and all("fail" in n.flags for n in replicas):
                 failed = listed(n.address for n in replicas)
-                by_evidence[f"its replica {failed} is marked fail" if failed else "no replica"].append(node)
+                by_evidence[
+                    tr("its replica {replica} is marked fail", replica=failed) if failed else tr("no replica")
+                ].append(node)
         elif not view.replicas and not view.cluster_hidden:
             by_evidence["connected_slaves 0"].append(node)
     for evidence, nodes in by_evidence.items():
-        fix: Fix = "start the replica again; if it is gone for good, add another one"
+        fix: Fix = tr("start the replica again; if it is gone for good, add another one")
         if "marked fail" not in evidence:
             fix = _add_replica_fix(checkup, nodes[0])
         if nodes[0].cluster:
-            yield FindingDraft(listed(nodes), f"{evidence} (CLUSTER NODES)", fix, about=nodes)
+            yield FindingDraft(
+                listed(nodes), tr("{evidence} (CLUSTER NODES)", evidence=evidence), fix, about=nodes
+            )
             continue
         # A server drops its backlog an hour after its last replica left (repl-backlog-ttl). Without a backlog and
         # without Sentinels, a single server is probably intended.
@@ -147,27 +177,31 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         is_cache = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
         yield FindingDraft(
             listed(nodes),
-            f"{evidence} (INFO replication)",
+            tr("{evidence} (INFO replication)", evidence=evidence),
             fix,
             severity="warning" if intended else None,
-            accepted="a cache, which may lose any key (maxmemory-policy allkeys-...)" if is_cache else "",
+            accepted=tr("a cache, which may lose any key (maxmemory-policy allkeys-...)") if is_cache else "",
             about=nodes,
         )
 
 
 def _add_replica_fix(checkup: Checkup, primary: Node) -> Fix:
     if checkup.spec is not None:
-        return "write `replicas: 1` (or more) into the deployment file, then run redkeep apply"
+        return tr("write `replicas: 1` (or more) into the deployment file, then run redkeep apply")
     if primary.cluster is None:
         follow = f"REPLICAOF {primary.address.host} {primary.address.port}"
-        return "on an empty server on another host (its data is replaced):", follow, "CONFIG REWRITE"
+        return tr("on an empty server on another host (its data is replaced):"), follow, "CONFIG REWRITE"
     if spare := _spare_node(checkup, primary):
         return (
-            f"{spare} has no slots and no keys. Unless it is meant for a new shard, make it the replica of {primary}:",
+            tr(
+                "{spare} has no slots and no keys. Unless it is meant for a new shard, make it the replica of {primary}:",
+                spare=spare,
+                primary=primary,
+            ),
             cli(checkup, spare, "CLUSTER", "REPLICATE", primary.cluster.my_id),
         )
     add = f"add-node NEW:PORT {primary.address} --cluster-slave --cluster-master-id {primary.cluster.my_id}"
-    advice = "start an empty server on another host, and put its address in place of NEW:PORT:"
+    advice = tr("start an empty server on another host, and put its address in place of NEW:PORT:")
     return advice, Command(f"{cluster_cli_prefix(checkup, primary)} {add}")
 
 
@@ -200,12 +234,12 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         unlinked = [n for n, view in replicas if not view.link_up]
         names = {n.name for n, _ in replicas}
         refused = [r.sentinel for r in refused_sentinels(checkup) if r.server.name in names]
-        advice = "let the Sentinels connect and log in to the replicas (firewall, bind, passwords)"
+        advice = tr("let the Sentinels connect and log in to the replicas (firewall, bind, passwords)")
         if unlinked:
-            advice = "fix the link first (see replication-broken)"
+            advice = tr("fix the link first (see replication-broken)")
         yield FindingDraft(
             primary.name,
-            f"no replica can be promoted: {evidence}",
+            tr("no replica can be promoted: {evidence}", evidence=evidence),
             fixes[0] if fixes else advice,
             about=(primary, *unlinked, *refused),
         )
@@ -232,7 +266,9 @@ def _timeout_findings(checkup: Checkup, is_wrong: Callable[[int, int], bool]) ->
     for group in sentinel_groups(checkup):
         for ms, nodes in by_key((down_after_ms(entry, 0), n) for n, entry in group.entries).items():
             if ms and is_wrong(ms, MIN_SENTINEL_DETECTION_MS):
-                evidence = f"down-after-milliseconds {ms} at {listed(nodes)} (SENTINEL MASTER)"
+                evidence = tr(
+                    "down-after-milliseconds {ms} at {nodes} (SENTINEL MASTER)", ms=ms, nodes=listed(nodes)
+                )
                 yield FindingDraft(group.name, evidence, sentinel_set(checkup, nodes, group.name, *suggested))
 
 
@@ -240,23 +276,34 @@ def _long_stalls(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports servers that were blocked for longer than the failure detection time."""
     monitored = {str(checkup.at(e.address)): (g, e) for g in sentinel_groups(checkup) for _, e in g.entries}
     for node, view in checkup.servers:
-        stalls = [(number(view.info.get("latest_fork_usec")) // 1000, "latest_fork_usec of INFO stats")]
-        stalls += [(ms, f"{event} in LATENCY LATEST") for event, ms in node.details.stalls.items()]
+        stalls = [(number(view.info.get("latest_fork_usec")) // 1000, tr("latest_fork_usec of INFO stats"))]
+        stalls += [
+            (ms, tr("{event} in LATENCY LATEST", event=event)) for event, ms in node.details.stalls.items()
+        ]
         longest_ms, source = max(stalls)
-        blocked = f"it was blocked for {longest_ms} ms ({source})"
+        blocked = tr("it was blocked for {longest_ms} ms ({source})", longest_ms=longest_ms, source=source)
         new_ms = str(max(_SUGGESTED_MS, 3 * longest_ms))
         if view.cluster:
             if 0 < (timeout := node_timeout_ms(node, 0)) < longest_ms:
                 members = [n for n, v in checkup.servers if v.cluster]
                 fix = set_on_each(checkup, members, "cluster-node-timeout", new_ms)
                 yield FindingDraft(
-                    node.name, f"{blocked}, and cluster-node-timeout is {timeout} (CONFIG GET)", fix
+                    node.name,
+                    tr(
+                        "{blocked}, and cluster-node-timeout is {timeout} (CONFIG GET)",
+                        blocked=blocked,
+                        timeout=timeout,
+                    ),
+                    fix,
                 )
         elif (primary := str(checkup.primary_of(node) or node)) in monitored:
             group, entry = monitored[primary]
             if 0 < (timeout := down_after_ms(entry, 0)) < longest_ms:
-                evidence = (
-                    f"{blocked}, and down-after-milliseconds is {timeout} (SENTINEL MASTER {group.name})"
+                evidence = tr(
+                    "{blocked}, and down-after-milliseconds is {timeout} (SENTINEL MASTER {group})",
+                    blocked=blocked,
+                    timeout=timeout,
+                    group=group.name,
                 )
                 fix = sentinel_set(checkup, group.sentinels, group.name, "down-after-milliseconds", new_ms)
                 yield FindingDraft(node.name, evidence, fix)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.registry import FindingDraft, Fix
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding
 from redkeep.model.health import APPLY, CHECK, Topic
@@ -46,11 +47,11 @@ _RULES_BY_CONDITION = {
     "the deployment matches its file": {DEGRADED},
 }
 _WHY: dict[Topic, str] = {
-    "writes": "Applications cannot write.",
-    "failover": "A failed primary might not be replaced.",
-    "nodes": "The deployment has fewer copies of the data than its file requires.",
-    "backups": "The newest data might not be restorable.",
-    "deployment": "The deployment is not as its file describes it.",
+    "writes": tr("Applications cannot write."),
+    "failover": tr("A failed primary might not be replaced."),
+    "nodes": tr("The deployment has fewer copies of the data than its file requires."),
+    "backups": tr("The newest data might not be restorable."),
+    "deployment": tr("The deployment is not as its file describes it."),
 }
 
 
@@ -71,7 +72,11 @@ def unexplained(
         evidence = problem.text.removesuffix(f". {FOR_THE_FIX}")
         fix: Fix = Command(problem.command)
         if problem.command == CHECK:
-            fix = "this command repairs what differs from the deployment file:", Command(APPLY)
+            fix = tr("this command repairs what differs from the deployment file:"), Command(APPLY)
         yield FindingDraft(
-            problem.topic, evidence, fix, why=_WHY[problem.topic], severity="error" if serious else "warning"
+            tr_in("topic", problem.topic),
+            evidence,
+            fix,
+            why=_WHY[problem.topic],
+            severity="error" if serious else "warning",
         )

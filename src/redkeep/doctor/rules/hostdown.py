@@ -37,6 +37,7 @@ from redkeep.doctor.rulehelpers.startadvice import (
     start_risks_data,
 )
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -44,6 +45,8 @@ from redkeep.model.sizes import duration
 from redkeep.model.topology import Address, Observed, SentinelEntry
 from redkeep.planning.quorum import votes
 from redkeep.planning.writewarnings import write_warnings
+
+_NO_ANSWER = "no answer in time"
 
 
 @rule("host-down", "error")
@@ -63,7 +66,7 @@ def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
         visit = checkup.visit(nodes[0])
         no_route = visit is None or visit.outcome in ("timeout", "unreachable")
         if no_route and not any(n.host == host for n, _ in checkup.answering):
-            yield down_finding(checkup, host, f"Host {host}", nodes)
+            yield down_finding(checkup, host, tr("Host {host}", host=host), nodes)
         else:
             yield down_finding(checkup, listed(nodes), nodes[0].name, nodes)
 
@@ -77,22 +80,29 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
         return None
     address, local_cli = checkup.ip_of(node), f"redis-cli -h {bound[0]} -p {node.address.port}"
     if node in sentinel_nodes(checkup):  # a Sentinel has no CONFIG SET
-        advice = (
-            f"add {address} to the bind line of this Sentinel's file, and restart it. It then needs a password "
-            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file's path:"
+        advice = tr(
+            "add {address} to the bind line of this Sentinel's file, and restart it. It then needs a password "
+            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file's path:",
+            address=address,
         )
         command = f"{local_cli} INFO server | grep config_file"
     else:
-        advice = (
+        advice = tr(
             "make the server listen on this address too. It then needs a password (requirepass), or it "
             "refuses remote clients:"
         )
         command = f'{local_cli} CONFIG SET bind "{bound[0]} {address}" && {local_cli} CONFIG REWRITE'
     return FindingDraft(
         node.name,
-        f"{node.name} does not answer: it runs, but listens only on {bound[0]} (ss -ltn)",
+        tr(
+            "{node} does not answer: it runs, but listens only on {bound} (ss -ltn)",
+            node=node.name,
+            bound=bound[0],
+        ),
         RESTORE_BY_APPLY if checkup.spec else (advice, on_host(checkup, node, command)),
-        why="Only programs on its own host can connect. Remote replicas, Sentinels and applications cannot.",
+        why=tr(
+            "Only programs on its own host can connect. Remote replicas, Sentinels and applications cannot."
+        ),
     )
 
 
@@ -100,34 +110,62 @@ def down_finding(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -
     """Returns the finding for nodes of one host that are down. ``name`` is what its text calls them."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
-    reason = reason.replace("no answer in time", "timeout")
+    reason = tr_in("connection", "timeout") if reason == _NO_ANSWER else reason.replace(_NO_ANSWER, "timeout")
     if "connection refused" in reason:
-        reason = "connection refused"
-    also = f" Also down: {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
+        reason = tr("connection refused")
+    also = (
+        tr(" Also down: {nodes}.", nodes=listed(nodes[1:])) if nodes[1:] and subject != nodes[0].host else ""
+    )
     shard = down_shard(checkup, nodes[0])
     if shard is None:
-        writes = f" Writes: {_state_of_writes(checkup, addresses)}." if checkup.primaries else ""
+        writes = (
+            tr(" Writes: {state}.", state=_state_of_writes(checkup, addresses)) if checkup.primaries else ""
+        )
         why, fix = _lost_redundancy(checkup, nodes)
         return FindingDraft(
-            subject, f"{name} does not answer: {reason}.{also}{writes}", fix, why, about=nodes
+            subject,
+            tr(
+                "{name} does not answer: {reason}.{also}{writes}",
+                name=name,
+                reason=reason,
+                also=also,
+                writes=writes,
+            ),
+            fix,
+            why,
+            about=nodes,
         )
     seconds = max((number(n.info.get("master_link_down_since_seconds")) for n in shard.replicas), default=0)
-    since = f"has not answered for {duration(seconds)}" if seconds > 0 else "does not answer"
+    since = (
+        tr("has not answered for {duration}", duration=duration(seconds))
+        if seconds > 0
+        else tr("does not answer")
+    )
     if shard.cluster:
-        role, writes = "a primary", _state_of_writes(checkup, addresses)
+        role, writes = tr("a primary"), _state_of_writes(checkup, addresses)
         why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
-        role, writes = "the primary", "stopped"
+        role, writes = tr("the primary"), tr_in("writes", "stopped")
         describe_outage = _sentinel_outage if checkup.sentinels else _standalone_outage
         why, fix = describe_outage(checkup, shard, addresses)
     needing_more_replicas = [n for n in shard.replicas if required_replicas(n) >= len(shard.replicas)]
     if needing_more_replicas and not isinstance(fix, str) and newest_copy(shard.replicas):
         fix = (
             *fix,
-            "the new primary will have too few replicas for min-replicas-to-write. To accept writes with fewer copies:",
+            tr(
+                "the new primary will have too few replicas for min-replicas-to-write. To accept writes with fewer copies:"
+            ),
             *fewer_replicas_fix(checkup, needing_more_replicas, len(shard.replicas) - 1),
         )
-    evidence = f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}."
+    evidence = tr(
+        "{name}, {role}, {since}: {reason}.{also} Writes: {writes}.",
+        name=name,
+        role=role,
+        since=since,
+        reason=reason,
+        also=also,
+        writes=writes,
+    )
     return FindingDraft(subject, evidence, fix, why, about=nodes)
 
 
@@ -136,13 +174,18 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
     addresses = [n.address for n in nodes]
     for cluster in () if checkup.spec else clusters(checkup):
         if set(addresses) & set(orphaned_replicas(cluster)):
-            why = "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
+            why = tr(
+                "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
+            )
             return why, uncovered_slots_fix(checkup, cluster)
     only_sentinels = set(addresses) <= {n.address for n in sentinel_nodes(checkup)}
-    missing = "Sentinel" if only_sentinels else "copy of the data"
-    missing = f"One {missing}" if len(nodes) == 1 else f"At least one {missing}"
+    if only_sentinels:
+        one, several = tr("One Sentinel"), tr("At least one Sentinel")
+    else:
+        one, several = tr("One copy of the data"), tr("At least one copy of the data")
+    missing = one if len(nodes) == 1 else several
     why = _why_too_few_votes(checkup, [entry for _, entry in checkup.monitored])
-    why = why or f"{missing} is missing. The next failure may stop all writes."
+    why = why or tr("{missing} is missing. The next failure may stop all writes.", missing=missing)
     if checkup.spec:
         return why, _replace_host_fix(checkup, nodes[0].host, addresses)
     entries = [
@@ -152,17 +195,24 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
     if only_sentinels and not any(reset_risk(checkup, entry) for _, entry in entries):
         for name, sentinels in by_key((entry.name, node) for node, entry in entries).items():
             reset_steps += reset_fix(checkup, name, sentinels)
-    advice = f"{start_advice(checkup, addresses)}. If it is gone for good:"
+    advice = tr("{advice}. If it is gone for good:", advice=start_advice(checkup, addresses))
     return why, (advice, *(reset_steps or [explain_command("host-down")]))
 
 
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
     """Returns the fix if Redkeep manages the deployment. If no failover happens, redkeep apply promotes a replica."""
     if host_answers(checkup, addresses) and not start_risks_data(checkup, addresses):
-        return f"host {host} is up, but nothing listens at {listed(addresses)}. Start what is stopped:", APPLY
+        return tr(
+            "host {host} is up, but nothing listens at {addresses}. Start what is stopped:",
+            host=host,
+            addresses=listed(addresses),
+        ), APPLY
     return (
-        f"{start_advice(checkup, addresses)}. If host {host} is lost for good, "
-        "remove or replace it in the deployment file, then:",
+        tr(
+            "{advice}. If host {host} is lost for good, remove or replace it in the deployment file, then:",
+            advice=start_advice(checkup, addresses),
+            host=host,
+        ),
         Command(f"redkeep apply --lost {host}"),
     )
 
@@ -177,11 +227,16 @@ def _why_too_few_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
             p.address in down or p.address in entry.down_sentinels for p in entry.sentinel_details
         )
         if up < needed:
-            return f"Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree."
+            return tr(
+                "Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree.",
+                up=up,
+                voters=voters,
+                needed=needed,
+            )
     return ""
 
 
-_NO_COPY = "No replica that answers has a copy of the data. Writes stay stopped until the server is back."
+_NO_COPY = tr("No replica that answers has a copy of the data. Writes stay stopped until the server is back.")
 
 
 def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
@@ -189,9 +244,15 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
     fix = partial(_promote_or_start, checkup, addresses)
     if not shard.sentinels:
         if renamed := renamed_sentinel_command(checkup):
-            return f"The Sentinels cannot vote for a failover: {renamed.evidence}.", fix(*renamed.fix)
-        why = "The Sentinels have not promoted a replica yet (INFO sentinel). They refused the command SENTINEL MASTERS."
-        return why, fix("wait for the failover, or promote a replica by hand:", explain_command("host-down"))
+            return tr(
+                "The Sentinels cannot vote for a failover: {evidence}.", evidence=renamed.evidence
+            ), fix(*renamed.fix)
+        why = tr(
+            "The Sentinels have not promoted a replica yet (INFO sentinel). They refused the command SENTINEL MASTERS."
+        )
+        return why, fix(
+            tr("wait for the failover, or promote a replica by hand:"), explain_command("host-down")
+        )
     # Use the Sentinel that reaches the most other Sentinels.
     sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
     by_hand, newest = failover_fix(checkup, sentinel, entry), newest_copy(shard.replicas)
@@ -199,34 +260,45 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
         return _outage_without_copy(checkup, shard, addresses, sentinel, entry)
     peers = [peer for _, e in shard.sentinels for peer in e.replica_details]
     if not checkup.spec and all("s_down" in p.flags and checkup.at(p.address) is not newest for p in peers):
-        why = (
-            f"The Sentinels cannot promote {newest}, because they do not list it: they find replicas only through "
-            "a running primary."
+        why = tr(
+            "The Sentinels cannot promote {newest}, because they do not list it: they find replicas only through "
+            "a running primary.",
+            newest=newest,
         )
-        advice = (
-            f"promote {newest}, and point the other nodes to it (give all their addresses to redkeep check):"
+        advice = tr(
+            "promote {newest}, and point the other nodes to it (give all their addresses to redkeep check):",
+            newest=newest,
         )
         commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
         return why, fix(advice, *commands, demote_advice(newest))
     if why := _why_too_few_votes(checkup, [entry]):
-        advice = (
+        advice = tr(
             "let this Sentinel promote a replica without the others. If the primary still runs, you will have two "
             "primaries:"
         )
         return why, fix(advice, *by_hand)
     if entry.name in sentinels_in_tilt(checkup):
-        why = "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked."
-        return why, fix("wait 30 s for the failover, and check again")
+        why = tr(
+            "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked."
+        )
+        return why, fix(tr("wait 30 s for the failover, and check again"))
     obstacles = {node.name: promotion_obstacle(checkup, node, sentinel, entry) for node in shard.replicas}
     if all(obstacles.values()) and (reason := obstacles[newest.name]):
-        why = (
-            f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
-            "back or you fix that."
+        why = tr(
+            "The Sentinels cannot promote a replica: {evidence}. Writes stay stopped until the server is "
+            "back or you fix that.",
+            evidence=reason.evidence,
         )
-        return why, fix("promote the replica, in these steps:", *reason.fix)
+        return why, fix(tr("promote the replica, in these steps:"), *reason.fix)
     after = duration(down_after_ms(entry) / 1000)
-    why = f"The Sentinels promote a replica when the primary is down for {after}. Sentinel clients then switch to it."
-    advice = f"wait {after} and check again. If writes are still stopped then, promote a replica by hand:"
+    why = tr(
+        "The Sentinels promote a replica when the primary is down for {after}. Sentinel clients then switch to it.",
+        after=after,
+    )
+    advice = tr(
+        "wait {after} and check again. If writes are still stopped then, promote a replica by hand:",
+        after=after,
+    )
     return why, fix(advice, *by_hand)
 
 
@@ -236,16 +308,24 @@ def _outage_without_copy(
     """Returns the explanation and fix if the Sentinels have no replica with data to promote."""
     if shard.replicas and not checkup.spec:
         return _NO_COPY, (
-            "keep the Sentinels from promoting an empty replica, because the old primary would then lose its data too:",
+            tr(
+                "keep the Sentinels from promoting an empty replica, because the old primary would then lose its data too:"
+            ),
             *(set_now(checkup, node, "replica-priority", "0") for node in shard.replicas),
-            f"copy the primary's data folder, then {how_to_start(checkup, addresses)}. When the replica has "
-            "its data, set replica-priority back to 100",
+            tr(
+                "copy the primary's data folder, then {start}. When the replica has "
+                "its data, set replica-priority back to 100",
+                start=how_to_start(checkup, addresses),
+            ),
         )
     if not checkup.spec and not entry.replicas:
-        return "The Sentinels list no replica, so writes stay stopped.", (
-            f"if the primary has replicas, do not start it yet: {overwrite_warning()}. For the commands, list the replicas:",
+        return tr("The Sentinels list no replica, so writes stay stopped."), (
+            tr(
+                "if the primary has replicas, do not start it yet: {warning}. For the commands, list the replicas:",
+                warning=overwrite_warning(),
+            ),
             f"redkeep check {sentinel.address} REPLICA:PORT ...",
-            f"if it has none, {how_to_start(checkup, addresses)}",
+            tr("if it has none, {start}", start=how_to_start(checkup, addresses)),
         )
     return _NO_COPY, start_advice(checkup, addresses)
 
@@ -255,25 +335,37 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
     newest = newest_copy(shard.replicas)
     if newest is None:
         return _NO_COPY, start_advice(checkup, addresses)
-    why = "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is back"
+    why = tr(
+        "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped "
+        "until the server is back or you promote a replica."
+    )
     if checkup.spec and (node := checkup.at(addresses[0])):
         if remedy := checkup.promotions.get(node.name):
             start = how_to_start(checkup, addresses)
-            lost = (
-                f"if host {node.host} is lost for good, remove or replace it in the deployment file, and run "
-                f"redkeep apply --lost {node.host}"
+            lost = tr(
+                "if host {host} is lost for good, remove or replace it in the deployment file, and run "
+                "redkeep apply --lost {host}",
+                host=node.host,
             )
-            return f"{why} or you promote a replica.", (
-                f"{start}. Or, if that takes too long:",
+            return why, (
+                tr("{start}. Or, if that takes too long:", start=start),
                 *remedy_fix(remedy),
                 lost,
             )
-        return f"{why}.", _replace_host_fix(checkup, node.host, addresses)
-    advice = f"promote {newest}, which has the newest data:"
+        why = tr(
+            "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped "
+            "until the server is back."
+        )
+        return why, _replace_host_fix(checkup, node.host, addresses)
+    advice = tr("promote {newest}, which has the newest data:", newest=newest)
     if len(shard.replicas) == 1:
-        advice = f"promote {newest}. If there are more replicas, first compare them (redkeep check {newest.address} OTHER):"
+        advice = tr(
+            "promote {newest}. If there are more replicas, first compare them (redkeep check {address} OTHER):",
+            newest=newest,
+            address=newest.address,
+        )
     steps = promote_and_repoint(checkup, newest, shard.replicas)
-    return f"{why} or you promote a replica.", _promote_or_start(checkup, addresses, advice, *steps)
+    return why, _promote_or_start(checkup, addresses, advice, *steps)
 
 
 def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
@@ -283,16 +375,16 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
         if any(line.address in addresses for line in cluster.distinct_lines):
             states = [v.state_ok for _, v in cluster.members if v.me.slots]
             if len(owners) * 2 >= len(cluster.voters) or (states and not any(states)):
-                return "stopped for all slots"
+                return tr("stopped for all slots")
             slots = [s for s, owner in enumerate(cluster.slot_maps[0].owners) if not owner or owner in owners]
             if slots:
-                return f"stopped for {slots_text(slots)}"
+                return tr("stopped for {slots}", slots=slots_text(slots))
     refusing = [
         node
         for node, view in checkup.primaries
         if lacks_replicas(node) or any(w.refused for w in write_warnings(Observed({}, {node.name: view})))
     ]
-    return f"refused by {listed(refusing)}" if refusing else "working"
+    return tr("refused by {nodes}", nodes=listed(refusing)) if refusing else tr_in("writes", "working")
 
 
 def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
@@ -302,28 +394,43 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
     if why := _why_no_failover(checkup, cluster, owners):
         return why, fix
     timeout = duration(node_timeout_ms(cluster.first_node) / 1000)
-    why = f"The Cluster promotes the replica when the primary is down for {timeout}. Applications then switch to it."
-    return why, (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:])
+    why = tr(
+        "The Cluster promotes the replica when the primary is down for {timeout}. Applications then switch to it.",
+        timeout=timeout,
+    )
+    return why, (
+        tr(
+            "wait {timeout} and check again. If writes are still stopped then, {fix}",
+            timeout=timeout,
+            fix=fix[0],
+        ),
+        *fix[1:],
+    )
 
 
 def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> str:
     if not cluster.has_majority:
         answering = cluster.voters & cluster.members_by_id.keys()
-        return (
-            f"No majority for a failover: {len(answering)} of {len(cluster.voters)} primaries "
-            "answer, and more than half must. Applications get CLUSTERDOWN for all keys."
+        return tr(
+            "No majority for a failover: {count} of {voters} primaries "
+            "answer, and more than half must. Applications get CLUSTERDOWN for all keys.",
+            count=len(answering),
+            voters=len(cluster.voters),
         )
     for owner in owners:
         newest = newest_replica(cluster, owner)
         if newest is None:
-            return (
-                f"{cluster.name_of(owner)} has no replica that could be promoted. Its keys cannot be read or written until "
-                "it is back; with cluster-require-full-coverage yes, no key can."
+            return tr(
+                "{primary} has no replica that could be promoted. Its keys cannot be read or written until "
+                "it is back; with cluster-require-full-coverage yes, no key can.",
+                primary=cluster.name_of(owner),
             )
         if reason := why_ineligible(checkup, newest, newest):
-            return (
-                f"The Cluster does not promote its replica {newest}: {reason.evidence}. Writes stay stopped until the "
-                "server is back or you promote it."
+            return tr(
+                "The Cluster does not promote its replica {newest}: {evidence}. Writes stay stopped until the "
+                "server is back or you promote it.",
+                newest=newest,
+                evidence=reason.evidence,
             )
     return ""
 
@@ -337,9 +444,13 @@ def _promote_or_start(
     """
     advice = how_to_start(checkup, addresses)
     if not start_risks_data(checkup, addresses):
-        return f"{advice}. Or {promote}", *steps
+        return tr("{advice}. Or {promote}", advice=advice, promote=promote), *steps
     return (
-        f"do not start the primary yet: {overwrite_warning()}. First {promote}",
+        tr(
+            "do not start the primary yet: {warning}. First {promote}",
+            warning=overwrite_warning(),
+            promote=promote,
+        ),
         *steps,
-        f"only when a replica has become the primary (ROLE), {advice}",
+        tr("only when a replica has become the primary (ROLE), {advice}", advice=advice),
     )

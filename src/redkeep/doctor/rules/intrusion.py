@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
+from redkeep.messages import tr
 from redkeep.model.checkup import NOT_THIS_PROTOCOL, STOPS_ANSWERING, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_public
@@ -40,7 +41,7 @@ _KNOWN_MODULES = """
 """
 _MODULES = frozenset(_KNOWN_MODULES.split())
 
-_FIX = (
+_FIX = tr(
     "keep a copy of the data and the logs, close the port, look at cron, authorized_keys and running processes of the "
     "host, then move to a new host with new passwords (redkeep rescue)"
 )
@@ -50,23 +51,31 @@ _FIX = (
 def signs_of_intrusion(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
-        module = f"module {listed(unknown)} is loaded (MODULE LIST), and has no known vendor; a module can run any code"
+        module = tr(
+            "module {modules} is loaded (MODULE LIST), and has no known vendor; a module can run any code",
+            modules=listed(unknown),
+        )
         signs = [*_signs_in_data(node), *signs_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
             yield FindingDraft(node.name, evidence, _FIX)
         if _follows_suspicious_primary(checkup, node, view):
             yield FindingDraft(
                 node.name,
-                f"it has no password, and was made a replica of {view.primary}, a public address with an unusual port. "
-                "That primary never sent data (INFO replication)",
+                tr(
+                    "it has no password, and was made a replica of {primary}, a public address with an unusual port. "
+                    "That primary never sent data (INFO replication)",
+                    primary=view.primary,
+                ),
                 (
-                    "if that address is not yours, make the server a primary again:",
+                    tr("if that address is not yours, make the server a primary again:"),
                     cli(checkup, node, "REPLICAOF", "NO", "ONE"),
-                    f"attackers will try again while the port is open. So {_FIX}",
+                    tr("attackers will try again while the port is open. So {fix}", fix=_FIX),
                 ),
                 about=(node, str(view.primary)),
-                why="Attackers send REPLICAOF to open servers, to replace the data and load their own code. Applications "
-                "get: READONLY You can't write against a read only replica.",
+                why=tr(
+                    "Attackers send REPLICAOF to open servers, to replace the data and load their own code. Applications "
+                    "get: READONLY You can't write against a read only replica."
+                ),
             )
 
 
@@ -89,13 +98,19 @@ def _follows_suspicious_primary(checkup: Checkup, node: Node, view: NodeView) ->
 
 def _signs_in_data(node: Node) -> Iterator[str]:
     for sample in node.details.samples:
-        for pattern, what in ((_CRON, "a cron line"), (_SSH_KEY, "an SSH public key")):
+        for pattern, what in ((_CRON, tr("a cron line")), (_SSH_KEY, tr("an SSH public key"))):
             if match := pattern.search(sample.text):
                 excerpt = " ".join(match[0].split())[:60]
                 # cron and sshd find the payload in a snapshot only if it is on its own line
                 on_own_line = sample.text.startswith("\n") and sample.text.endswith("\n")
-                detail = ", with line feeds around it" if on_own_line else ""
-                yield f"the key {sample.key[:60]!r} holds {what}: {excerpt!r} (GET){detail}"
+                detail = tr(", with line feeds around it") if on_own_line else ""
+                yield tr(
+                    "the key {key!r} holds {what}: {excerpt!r} (GET){detail}",
+                    key=sample.key[:60],
+                    what=what,
+                    excerpt=excerpt,
+                    detail=detail,
+                )
 
 
 def signs_in_settings(node: Node) -> Iterator[str]:
@@ -106,9 +121,11 @@ def signs_in_settings(node: Node) -> Iterator[str]:
     program_folder = program.rpartition("/")[0]
     harmless = program_folder != "" and program_folder == folder.rstrip("/") and file.endswith(".rdb")
     if _DANGEROUS_FOLDERS.fullmatch(folder) and not harmless:
-        yield f"dir is {folder} (CONFIG GET), where the system may run or trust a snapshot file"
+        yield tr(
+            "dir is {folder} (CONFIG GET), where the system may run or trust a snapshot file", folder=folder
+        )
     if _DANGEROUS_FILES.fullmatch(file):
-        yield f"dbfilename is {file} (CONFIG GET), which is not a snapshot name"
+        yield tr("dbfilename is {file} (CONFIG GET), which is not a snapshot name", file=file)
 
 
 def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
@@ -125,12 +142,21 @@ def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str
         )
         # an attacker uses REPLICAOF, which a Cluster refuses
         if visit and visit.connects and not visit.ping and is_fake and not view.cluster:
-            yield f"it replicates from {view.primary} (INFO replication), where no Redis or Valkey answers PING and INFO"
+            yield tr(
+                "it replicates from {primary} (INFO replication), where no Redis or Valkey answers PING and INFO",
+                primary=view.primary,
+            )
         elif view.link_up and _is_foreign(checkup, view.primary):
-            yield f"it replicates from {view.primary} (INFO replication), which is not in the deployment file"
+            yield tr(
+                "it replicates from {primary} (INFO replication), which is not in the deployment file",
+                primary=view.primary,
+            )
     for replica in view.replicas:
         if not view.cluster and _is_foreign(checkup, replica.address):
-            yield f"its replica {replica.address} (INFO replication) is not in the deployment file"
+            yield tr(
+                "its replica {address} (INFO replication) is not in the deployment file",
+                address=replica.address,
+            )
 
 
 def _is_foreign(checkup: Checkup, address: Address) -> bool:

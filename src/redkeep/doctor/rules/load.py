@@ -14,6 +14,7 @@ from redkeep.doctor.rulehelpers.usagetexts import (
     per_second,
     top_command,
 )
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import human
@@ -37,7 +38,7 @@ from redkeep.observe.usage.servertime import (
 )
 from redkeep.observe.usage.shards import Outlier, outliers
 
-_SPREAD_KEY = (
+_SPREAD_KEY = tr(
     "read the key less often: keep its value in the application for a second, or read from replicas. If it is "
     "written, split it into several keys. If it is a lock, wait between attempts"
 )
@@ -69,8 +70,14 @@ def hot_key(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         yield FindingDraft(
             node.name,
-            f"most commands use {keys_text(keys)}: {_frequent_commands(node)}. The server is {busy_share(usage):.0%} "
-            f"busy (INFO commandstats, {keys[0].source})",
+            tr(
+                "most commands use {keys}: {commands}. The server is {busy:.0%} "
+                "busy (INFO commandstats, {source})",
+                keys=keys_text(keys),
+                commands=_frequent_commands(node),
+                busy=busy_share(usage),
+                source=keys[0].source,
+            ),
             _SPREAD_KEY,
             severity=None if busy_share(usage) >= 0.25 or node.keys >= 100 else "info",
         )
@@ -81,7 +88,7 @@ _TAKES_A_JOB = {
     **{name: f"B{name.upper()}" for name in ("lpop", "rpop", "rpoplpush", "lmove", "lmpop")},
     **{name: f"B{name.upper()}" for name in ("zpopmin", "zpopmax", "zmpop")},
     "xreadgroup": "XREADGROUP ... BLOCK",
-    "spop": "a list and BLPOP",
+    "spop": tr("a list and BLPOP"),
 }
 #: A worker that pauses for 100 ms when it finds no job sends ten requests a second.
 _POLLS_PER_S = 500
@@ -98,20 +105,30 @@ def busy_polling(checkup: Checkup) -> Iterator[FindingDraft]:
         if rate < max(_POLLS_PER_S, 10 * usage.rate(changes)) or was_reset or changes not in usage.second:
             continue
         script = next((c for c in commands if c.name in CONTAINERS and c.calls_per_second * 10 >= rate), None)
-        advice = (
-            f"let the workers wait for a job with {_TAKES_A_JOB[polls[0].name]}, or pause when they find none"
+        advice = tr(
+            "let the workers wait for a job with {command}, or pause when they find none",
+            command=_TAKES_A_JOB[polls[0].name],
         )
         source = from_text(node, polls[0])
         if script and not source:
             advice, source = (
-                "let the workers pause when they find no job",
-                f" in {script.title}{from_text(node, script)}",
+                tr("let the workers pause when they find no job"),
+                tr(" in {script}{clients}", script=script.title, clients=from_text(node, script)),
             )
         yield FindingDraft(
             node.name,
-            f"{per_second(rate)} requests a second find their queue empty: {listed(c.title for c in polls)}{source}. "
-            f"The server is {busy_share(usage):.0%} busy (INFO commandstats, INFO persistence)",
-            (f"{advice}. This shows the queue:", top_command(checkup, node, "--sample", "3")),
+            tr(
+                "{rate} requests a second find their queue empty: {commands}{source}. "
+                "The server is {busy:.0%} busy (INFO commandstats, INFO persistence)",
+                rate=per_second(rate),
+                commands=listed(c.title for c in polls),
+                source=source,
+                busy=busy_share(usage),
+            ),
+            (
+                tr("{advice}. This shows the queue:", advice=advice),
+                top_command(checkup, node, "--sample", "3"),
+            ),
         )
 
 
@@ -125,22 +142,34 @@ def server_busy(checkup: Checkup) -> Iterator[FindingDraft]:
         waiting = usage.pressure.waiting if usage.pressure and busy >= 0.1 and not is_starved(usage) else 0.0
         if busy + waiting < SATURATED or tools or expensive_command(node) or not (commands or defragments):
             continue
-        waits = f", and waits for a processor {min(waiting, 1 - busy):.0%} of the time" if waiting else ""
-        evidence = f"the server is {busy:.0%} busy{waits}: {_frequent_commands(node) or 'no commands'}"
-        advice = "send fewer commands, or several in one pipeline; or spread the keys over more shards"
-        advice += ", or move other programs to another host" if waiting else ""
+        waits = (
+            tr(", and waits for a processor {share:.0%} of the time", share=min(waiting, 1 - busy))
+            if waiting
+            else ""
+        )
+        evidence = tr(
+            "the server is {busy:.0%} busy{waits}: {commands}",
+            busy=busy,
+            waits=waits,
+            commands=_frequent_commands(node) or tr("no commands"),
+        )
+        advice = tr("send fewer commands, or several in one pipeline; or spread the keys over more shards")
+        advice += tr(", or move other programs to another host") if waiting else ""
         misses, hits = usage.rise("keyspace_misses"), usage.rise("keyspace_hits")
         if misses > 9 * hits:
-            evidence += "; nearly all reads find no key"
+            evidence += tr("; nearly all reads find no key")
         if defragments:
-            evidence += "; active defragmentation is running"
-            advice = f"lower active-defrag-cycle-max, or {advice}"
+            evidence += tr("; active defragmentation is running")
+            advice = tr("lower active-defrag-cycle-max, or {advice}", advice=advice)
         if usage.channels:
             evidence += f"; {channels_text(usage)}"
         if 0 < len(usage.hot_keys) <= 3:
-            evidence += f"; always in use: {keys_text(usage.hot_keys)}"
-        fix = f"{advice}. This counts the accesses to each key:", top_command(checkup, node, "--sample", "3")
-        yield FindingDraft(node.name, f"{evidence} (INFO cpu, INFO commandstats)", fix)
+            evidence += tr("; always in use: {keys}", keys=keys_text(usage.hot_keys))
+        fix = (
+            tr("{advice}. This counts the accesses to each key:", advice=advice),
+            top_command(checkup, node, "--sample", "3"),
+        )
+        yield FindingDraft(node.name, tr("{evidence} (INFO cpu, INFO commandstats)", evidence=evidence), fix)
 
 
 @rule("large-values", "warning", needs=("load",))
@@ -152,23 +181,32 @@ def large_values(checkup: Checkup) -> Iterator[FindingDraft]:
         rate, kind = traffic(usage)[direction == "replies"], "read" if direction == "replies" else "write"
         fitting = [c for c in commands if categories(c.name) & {kind, "pubsub"}]
         command = (fitting or commands)[0]
-        evidence = f"{direction} take {human(int(rate))}/s, most likely of {command.title}"
-        fix: Fix = "store smaller values: compress them, split them, or keep a copy in the application"
+        evidence = tr(
+            "{direction} take {size}/s, most likely of {command}",
+            direction=tr("replies") if direction == "replies" else tr("requests"),
+            size=human(int(rate)),
+            command=command.title,
+        )
+        fix: Fix = tr("store smaller values: compress them, split them, or keep a copy in the application")
         clients = senders(node, command.name)
-        source = f"; {command.title} comes from {clients}" if clients else ""
+        source = (
+            tr("; {command} comes from {clients}", command=command.title, clients=clients) if clients else ""
+        )
         logged = [k for k in usage.large_keys if k.source == "COMMANDLOG"]
         large = logged or [k for k in usage.large_keys if fits(k, command)] or usage.large_keys
         if "pubsub" in categories(command.name):
             evidence += f" ({channels_text(usage)})" if channels_text(usage) else ""
-            fix = "publish smaller messages, or to channels with fewer subscribers: each subscriber gets its own copy"
+            fix = tr(
+                "publish smaller messages, or to channels with fewer subscribers: each subscriber gets its own copy"
+            )
         elif keys := [k for k in large[:3] if (k.size or 0) * 2 >= (large[0].size or 0)]:
-            evidence += f" on {keys_text(keys)}"
-            source = f", from {keys[0].clients}" if keys[0].clients else source
+            evidence += tr(" on {keys}", keys=keys_text(keys))
+            source = tr(", from {clients}", clients=keys[0].clients) if keys[0].clients else source
         else:
-            fix = f"{fix}. This shows the keys:", top_command(checkup, node, "--sample", "3")
+            fix = tr("{fix}. This shows the keys:", fix=fix), top_command(checkup, node, "--sample", "3")
         yield FindingDraft(
             node.name,
-            f"{evidence}{source} (INFO stats)",
+            tr("{evidence}{source} (INFO stats)", evidence=evidence, source=source),
             fix,
         )
 
@@ -184,26 +222,39 @@ def hot_shard(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _hot_shard(checkup: Checkup, node: Node, usage: Usage, found: list[Outlier]) -> FindingDraft:
-    units = {"commands": "commands/s", "keys": "keys"}
+    units = {"commands": tr_in("unit", "commands/s"), "keys": tr_in("unit", "keys")}
     amounts = [
-        f"{o.amount:,.0f} {units[o.resource]}, and the others {o.others:,.0f} on average" for o in found
+        tr(
+            "{amount:,.0f} {unit}, and the others {others:,.0f} on average",
+            amount=o.amount,
+            unit=units[o.resource],
+            others=o.others,
+        )
+        for o in found
     ]
     by_commands = found[0].resource == "commands"
-    evidence = f"this shard has {'; '.join(amounts)}"
+    evidence = tr("this shard has {amounts}", amounts="; ".join(amounts))
     slot, keys = usage.crowded_slot, _hottest(usage) or usage.hot_keys
-    fix: Fix = "find the keys that get the commands:", top_command(checkup, node, "--sample", "3")
+    fix: Fix = tr("find the keys that get the commands:"), top_command(checkup, node, "--sample", "3")
     if by_commands and 0 < len(keys) <= 3:
-        evidence += f". Always in use: {keys_text(keys)}, in slot {listed(key_slot(k.name) for k in keys)}"
-        fix = f"{_SPREAD_KEY}. Resharding cannot split one key"
-    elif slot:
-        tag = f"the hash tag {slot.tag}" if slot.tag else "one hash tag"
-        evidence += (
-            f". Slot {slot.slot} has {f'{slot.keys:,}' if slot.keys else 'most of the'} keys, with {tag}"
+        evidence += tr(
+            ". Always in use: {keys}, in slot {slots}",
+            keys=keys_text(keys),
+            slots=listed(key_slot(k.name) for k in keys),
         )
-        fix = (
-            f"replace {tag} by one with many values, such as the ID of a user, or remove the braces. Resharding "
-            "cannot split one slot"
+        fix = tr("{advice}. Resharding cannot split one key", advice=_SPREAD_KEY)
+    elif slot:
+        tag = tr("the hash tag {tag}", tag=slot.tag) if slot.tag else tr("one hash tag")
+        evidence += (
+            tr(". Slot {slot} has {keys:,} keys, with {tag}", slot=slot.slot, keys=slot.keys, tag=tag)
+            if slot.keys
+            else tr(". Slot {slot} has most of the keys, with {tag}", slot=slot.slot, tag=tag)
+        )
+        fix = tr(
+            "replace {tag} by one with many values, such as the ID of a user, or remove the braces. Resharding "
+            "cannot split one slot",
+            tag=tag,
         )
     if by_commands:
-        evidence += f". Commands: {_frequent_commands(node)}"
-    return FindingDraft(node.name, f"{evidence} (INFO of each shard)", fix)
+        evidence += tr(". Commands: {commands}", commands=_frequent_commands(node))
+    return FindingDraft(node.name, tr("{evidence} (INFO of each shard)", evidence=evidence), fix)

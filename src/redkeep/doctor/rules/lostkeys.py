@@ -9,6 +9,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import change_user_commands, set_and_save
 from redkeep.doctor.rulehelpers.memoryusers import largest_user
 from redkeep.doctor.rulehelpers.risingerrors import clients_of
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.nodedetails import FLUSH
@@ -36,15 +37,28 @@ def data_flushed(checkup: Checkup) -> Iterator[FindingDraft]:
             FLUSH, key=lambda n: (rises[n], counter(node.details.commandstats, f"cmdstat_{n.lower()}"))
         )
         sender = clients_of(node, [name.lower()]) if now else ""
-        by = f"by {name} from {sender or 'a client that has disconnected'}"
+        by = tr(
+            "by {command} from {client}", command=name, client=sender or tr("a client that has disconnected")
+        )
         if last and not sender:
-            by = f"by {last.name} {duration(last.seconds_ago)} ago from {client_of(last)}"
-        during = f", and {now} during this check" if now else ""
-        times = "once" if count == 1 else f"{count} times"
+            by = tr(
+                "by {command} {duration} ago from {client}",
+                command=last.name,
+                duration=duration(last.seconds_ago),
+                client=client_of(last),
+            )
+        during = tr(", and {now} during this check", now=now) if now else ""
+        times = tr_in("count", "once") if count == 1 else tr("{count} times", count=count)
         yield FindingDraft(
             node.name,
-            f"all keys were deleted, {by}; {times} in the {duration(uptime)} since the server started{during} (INFO "
-            "commandstats, CLIENT LIST, SLOWLOG)",
+            tr(
+                "all keys were deleted, {by}; {times} in the {uptime} since the server started{during} (INFO "
+                "commandstats, CLIENT LIST, SLOWLOG)",
+                by=by,
+                times=times,
+                uptime=duration(uptime),
+                during=during,
+            ),
             _flush_fix(checkup, node, known=bool(last or sender)),
             severity="error" if not view.keys else "warning" if now or often else "info",
             past=not now,
@@ -52,17 +66,21 @@ def data_flushed(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _flush_fix(checkup: Checkup, node: Node, *, known: bool) -> Fix:
-    to_find = () if known else ("after that, ACL LOG shows which client tries it",)
+    to_find = () if known else (tr("after that, ACL LOG shows which client tries it"),)
     if checkup.spec:
         return (
-            "if you need the keys, restore a backup (redkeep restore). To deny flushes to applications, write "
-            "`application: {deny: [flushall, flushdb]}` into the deployment file, then run redkeep apply",
+            tr(
+                "if you need the keys, restore a backup (redkeep restore). To deny flushes to applications, write "
+                "`application: {deny: [flushall, flushdb]}` into the deployment file, then run redkeep apply"
+            ),
             Command("redkeep backup list"),
             *to_find,
         )
     return (
-        "if you need the keys, do not restart the server: redkeep explain data-flushed shows how to recover them. "
-        "To deny flushes to applications from now on:",
+        tr(
+            "if you need the keys, do not restart the server: redkeep explain data-flushed shows how to recover them. "
+            "To deny flushes to applications from now on:"
+        ),
         *change_user_commands(checkup, node, "default", "-flushall", "-flushdb"),
         *to_find,
     )
@@ -83,12 +101,19 @@ def evicting_early(checkup: Checkup) -> Iterator[FindingDraft]:
         if not (usage := node.usage) or usage.rise("evicted_keys") < _MIN_EVICTIONS or node.details.queues:
             continue
         policy, limit = view.info.get("maxmemory_policy", ""), human(number(view.info.get("maxmemory")))
-        evicts = f"it evicts {usage.rate('evicted_keys'):.0f} keys a second at maxmemory {limit} ({policy})"
+        evicts = tr(
+            "it evicts {rate:.0f} keys a second at maxmemory {limit} ({policy})",
+            rate=usage.rate("evicted_keys"),
+            limit=limit,
+            policy=policy,
+        )
         if view.role == "replica":
             if node.setting("replica-ignore-maxmemory") == "no":
                 fix = set_and_save(checkup, node, "replica-ignore-maxmemory", "yes")
-                why = "The replica loses keys that its primary has. After a failover, they are gone."
-                yield FindingDraft(node.name, f"{evicts}, although it is a replica (INFO stats)", fix, why)
+                why = tr("The replica loses keys that its primary has. After a failover, they are gone.")
+                yield FindingDraft(
+                    node.name, tr("{evicts}, although it is a replica (INFO stats)", evicts=evicts), fix, why
+                )
             continue
         expiring, ttl_s = _expiring_keys(usage)
         candidates = expiring if policy.startswith("volatile") else view.keys
@@ -102,14 +127,31 @@ def evicting_early(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         if is_cache and usage.rise("keyspace_hits") >= usage.rise("evicted_keys"):
             continue
-        evidence = f"{evicts}: keys stay for about {duration(stay_s)}, but should live for {duration(ttl_s)}"
-        advice = "raise maxmemory, or store less. redkeep keys shows what fills the memory"
+        evidence = tr(
+            "{evicts}: keys stay for about {stay}, but should live for {ttl}",
+            evicts=evicts,
+            stay=duration(stay_s),
+            ttl=duration(ttl_s),
+        )
+        advice = tr("raise maxmemory, or store less. redkeep keys shows what fills the memory")
         if candidates * 2 < view.keys:
-            evidence += f". Only {expiring} of {view.keys} keys have an expiry and can be evicted"
-            advice = f"give the other keys an expiry, or delete them. Or {advice}"
+            evidence += tr(
+                ". Only {expiring} of {keys} keys have an expiry and can be evicted",
+                expiring=expiring,
+                keys=view.keys,
+            )
+            advice = tr("give the other keys an expiry, or delete them. Or {advice}", advice=advice)
         if not is_cache:
-            evidence += f". Keys such as {precious[0][:60]} are among them"
-        yield FindingDraft(node.name, f"{evidence} (INFO stats, INFO keyspace){largest_user(node)}", advice)
+            evidence += tr(". Keys such as {key} are among them", key=precious[0][:60])
+        yield FindingDraft(
+            node.name,
+            tr(
+                "{evidence} (INFO stats, INFO keyspace){largest}",
+                evidence=evidence,
+                largest=largest_user(node),
+            ),
+            advice,
+        )
 
 
 def _expiring_keys(usage: Usage) -> tuple[int, float]:

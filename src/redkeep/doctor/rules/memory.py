@@ -16,6 +16,7 @@ from redkeep.doctor.rulehelpers.memoryusers import (
 )
 from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
 from redkeep.doctor.rulehelpers.usagetexts import keys_command
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration, human
@@ -47,29 +48,49 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
         if policy.startswith("volatile-"):
             databases = [text for name, text in view.info.items() if name.startswith("db")]
             evicts = any("expires=" in text and "expires=0" not in text for text in databases)
-            ttl_note = ". This policy evicts only keys with a TTL, and no key has a TTL"
+            ttl_note = tr(". This policy evicts only keys with a TTL, and no key has a TTL")
             if evicted := number(view.info.get("evicted_keys")):
-                ttl_note += f"; {evicted:,} were evicted"
+                ttl_note += tr("; {evicted:,} were evicted", evicted=evicted)
         threshold = limit // 2 if evicts else limit // 4
         evidence, fix = _non_key_memory(checkup, node, threshold)
         if evicts:
             if evidence:
-                why = "Keys are evicted to free this memory. When no key is left, writes are refused (OOM)."
-                yield FindingDraft(node.name, f"maxmemory is {human(limit)}{evidence}", fix, why, "warning")
+                why = tr(
+                    "Keys are evicted to free this memory. When no key is left, writes are refused (OOM)."
+                )
+                yield FindingDraft(
+                    node.name,
+                    tr("maxmemory is {limit}{evidence}", limit=human(limit), evidence=evidence),
+                    fix,
+                    why,
+                    "warning",
+                )
             continue
         # A full server frees the buffers of refused writes, so it reports a little less than its limit.
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
-        state = "Memory is full" if full else f"Memory is {used / limit:.0%} full"
+        state = tr("Memory is full") if full else tr("Memory is {share:.0%} full", share=used / limit)
         yield FindingDraft(
             node.name,
-            f"{state}: {human(used)} of maxmemory {human(limit)}, "
-            f"maxmemory-policy {policy} (INFO memory){ttl_note}{evidence or largest_user(node)}",
+            tr(
+                "{state}: {used} of maxmemory {limit}, "
+                "maxmemory-policy {policy} (INFO memory){ttl_note}{evidence}",
+                state=state,
+                used=human(used),
+                limit=human(limit),
+                policy=policy,
+                ttl_note=ttl_note,
+                evidence=evidence or largest_user(node),
+            ),
             fix or _raise_limit_fix(checkup, node),
             severity=None if full else "warning",
-            why="All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads "
-            "and DEL still work."
+            why=tr(
+                "All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads "
+                "and DEL still work."
+            )
             if full
-            else "When memory is full, all writes that need memory are refused (OOM command not allowed).",
+            else tr(
+                "When memory is full, all writes that need memory are refused (OOM command not allowed)."
+            ),
         )
 
 
@@ -82,8 +103,8 @@ def _non_key_memory(checkup: Checkup, node: Node, threshold: int) -> tuple[str, 
         return "", ()
     if largest == backlog:
         shrink = set_and_save(checkup, node, "repl-backlog-size", str(threshold // 2))
-        manual_fix = "raise maxmemory, or make the backlog smaller:", shrink
-        evidence = f". The replication backlog holds {human(largest)}"
+        manual_fix = tr("raise maxmemory, or make the backlog smaller:"), shrink
+        evidence = tr(". The replication backlog holds {size}", size=human(largest))
         return evidence, _raise_limit_fix(checkup, node) if checkup.spec else manual_fix
     evidence, fix = (scripts_evidence if largest == scripts else clients_evidence)(checkup, node)
     return f". {evidence}", fix
@@ -102,16 +123,20 @@ def _higher_limit_mib(checkup: Checkup, primary: Node) -> int:
 
 def _raise_limit_fix(checkup: Checkup, node: Node) -> Fix:
     larger_mib, big_keys = _higher_limit_mib(checkup, node), keys_command(checkup, node)
-    delete = "see which keys take most memory, and delete what is not needed:"
+    delete = tr("see which keys take most memory, and delete what is not needed:")
     if not larger_mib:
-        return f"the host has no room for a higher limit. {delete.capitalize()}", big_keys
+        return tr("the host has no room for a higher limit. {advice}", advice=delete.capitalize()), big_keys
     if checkup.spec:
-        advice = f"write `maxmemory: {larger_mib}MiB` into the deployment file, then:"
+        advice = tr("write `maxmemory: {mib}MiB` into the deployment file, then:", mib=larger_mib)
         return advice, Command("redkeep apply"), delete, big_keys
     commands = set_on_each(checkup, checkup.shard_of(node)[::-1], "maxmemory", f"{larger_mib}mb")
     if node.info.get("config_file") == "":
-        delete = f"the server has no configuration file, so also start it with --maxmemory {larger_mib}mb. Then {delete}"
-    return "raise the limit, replicas first:", *commands, delete, big_keys
+        delete = tr(
+            "the server has no configuration file, so also start it with --maxmemory {mib}mb. Then {advice}",
+            mib=larger_mib,
+            advice=delete,
+        )
+    return tr("raise the limit, replicas first:"), *commands, delete, big_keys
 
 
 def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
@@ -137,8 +162,14 @@ def evicting_jobs(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         yield FindingDraft(
             node.name,
-            f"{evicted} keys evicted since the server started, maxmemory-policy {policy} (INFO); keys of "
-            f"{listed(node.details.queues)} are on this server (SCAN){largest_user(node)}",
+            tr(
+                "{evicted} keys evicted since the server started, maxmemory-policy {policy} (INFO); keys of "
+                "{queues} are on this server (SCAN){largest}",
+                evicted=evicted,
+                policy=policy,
+                queues=listed(node.details.queues),
+                largest=largest_user(node),
+            ),
             _stop_evicting_fix(checkup, node, view),
         )
 
@@ -151,20 +182,23 @@ def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
     group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _maxmemory(node)
     full = 0 < limit * NEARLY_FULL <= view.memory
     larger_mib = _higher_limit_mib(checkup, node) if full else 0
-    advice = "with noeviction no job is lost, but writes are refused when memory is full"
+    advice = tr("with noeviction no job is lost, but writes are refused when memory is full")
     if full and not larger_mib:
-        return (
-            f"{advice}, and the host has no room for a higher limit. First move the cache to a server of its own, "
-            "then set maxmemory-policy noeviction here"
+        return tr(
+            "{advice}, and the host has no room for a higher limit. First move the cache to a server of its own, "
+            "then set maxmemory-policy noeviction here",
+            advice=advice,
         )
-    advice += ": give the cache a server of its own"
+    advice += tr(": give the cache a server of its own")
     if checkup.spec:
         keys = (
-            f"`eviction: noeviction` and `maxmemory: {larger_mib}MiB`" if full else "`eviction: noeviction`"
+            tr("`eviction: noeviction` and `maxmemory: {mib}MiB`", mib=larger_mib)
+            if full
+            else "`eviction: noeviction`"
         )
-        return advice, f"write {keys} into the deployment file, then:", Command("redkeep apply")
+        return advice, tr("write {keys} into the deployment file, then:", keys=keys), Command("redkeep apply")
     return (
-        f"{advice}. Until then, a higher limit makes room:" if full else f"{advice}:",
+        tr("{advice}. Until then, a higher limit makes room:", advice=advice) if full else f"{advice}:",
         *set_on_each(checkup, group if full else [], "maxmemory", f"{larger_mib}mb"),
         *set_on_each(checkup, group, "maxmemory-policy", "noeviction"),
     )
@@ -178,19 +212,24 @@ def oom_killed(checkup: Checkup) -> Iterator[FindingDraft]:
         kills = sum(death.kind == "oom" for death in deaths(checkup, node))
         # A limit helps only if it is newer than the kill. Before 7.0, CONFIG SET has no counter of its own.
         reconfigured = "cmdstat_config|set" in node.details.commandstats
-        fix: Fix = "write maxmemory into the deployment file, then: redkeep apply"
+        fix: Fix = tr("write maxmemory into the deployment file, then: redkeep apply")
         if _maxmemory(node):
-            fix = (
-                f"maxmemory is {human(_maxmemory(node))}. It must leave room for snapshots and buffers, also within "
-                "the limit of a container or unit. Check which other programs take memory: ps aux --sort=-rss | head"
+            fix = tr(
+                "maxmemory is {limit}. It must leave room for snapshots and buffers, also within "
+                "the limit of a container or unit. Check which other programs take memory: ps aux --sort=-rss | head",
+                limit=human(_maxmemory(node)),
             )
         elif not checkup.spec:
             commands = _set_limit_fix(checkup, [node], _available_bytes(checkup, [node]))
-            fix = "limit its memory, so that it refuses writes instead:", *commands
+            fix = tr("limit its memory, so that it refuses writes instead:"), *commands
         yield FindingDraft(
             node.name,
-            f"the kernel killed the server {duration(ago)} ago, because the host had no memory left, or its container "
-            f"or unit reached its limit (dmesg); it was started again{f'. That happened {kills} times' * (kills > 1)}",
+            tr(
+                "the kernel killed the server {ago} ago, because the host had no memory left, or its "
+                "container or unit reached its limit (dmesg); it was started again",
+                ago=duration(ago),
+            )
+            + (tr(". That happened {count} times", count=kills) if kills > 1 else ""),
             fix,
             severity="error" if not _maxmemory(node) else "info" if reconfigured else "warning",
         )
@@ -206,8 +245,13 @@ def maxmemory_unset(checkup: Checkup) -> Iterator[FindingDraft]:
         source = "CONFIG GET" if all(n.setting("maxmemory") for n in nodes) else "INFO memory"
         yield FindingDraft(
             listed(nodes),
-            f"maxmemory 0 ({source}); up to {human(used)} in use (INFO memory){largest_user(fullest)}",
-            "write maxmemory into the deployment file, then run redkeep apply"
+            tr(
+                "maxmemory 0 ({source}); up to {used} in use (INFO memory){largest}",
+                source=source,
+                used=human(used),
+                largest=largest_user(fullest),
+            ),
+            tr("write maxmemory into the deployment file, then run redkeep apply")
             if checkup.spec
             else _set_limit_fix(checkup, nodes, _available_bytes(checkup, nodes)),
         )
@@ -217,13 +261,26 @@ def _set_limit_fix(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[
     with_primaries = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
     used, mib = max(n.live_view.memory for n in with_primaries if n.live_view), limit // 1024**2
     if limit < used * _HEADROOM:
-        room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for this server"
+        room = (
+            tr("there is room for {limit}", limit=human(limit))
+            if limit > 0
+            else tr("there is no room for this server")
+        )
         return [
-            f"add memory to the host, or store less data: {human(used)} are used, and {room}. A limit near current usage "
-            "refuses writes or evicts keys"
+            tr(
+                "add memory to the host, or store less data: {used} are used, and {room}. A limit near current usage "
+                "refuses writes or evicts keys",
+                used=human(used),
+                room=room,
+            )
         ]
     if checkup.spec:
-        return [f"write `maxmemory: {mib}MiB` or less into the deployment file, then run redkeep apply"]
+        return [
+            tr(
+                "write `maxmemory: {mib}MiB` or less into the deployment file, then run redkeep apply",
+                mib=mib,
+            )
+        ]
     return set_on_each(checkup, nodes, "maxmemory", f"{mib}mb")
 
 
@@ -237,7 +294,12 @@ def maxmemory_over_host(checkup: Checkup) -> Iterator[FindingDraft]:
         limited = [n for n, limit in limits if limit]
         yield FindingDraft(
             host.name,
-            f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} adds up to {human(total)} (CONFIG GET); the "
-            f"host has {human(host.facts.memory)} (/proc/meminfo), of which a quarter must stay free for forks and buffers",
+            tr(
+                "maxmemory of {servers} adds up to {total} (CONFIG GET); the host has {memory} "
+                "(/proc/meminfo), of which a quarter must stay free for forks and buffers",
+                servers=trn("{count} server", "{count} servers", len(limits)),
+                total=human(total),
+                memory=human(host.facts.memory),
+            ),
             _set_limit_fix(checkup, limited, int(host.facts.memory * MEMORY_SHARE / max(1, len(limited)))),
         )

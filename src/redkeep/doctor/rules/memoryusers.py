@@ -23,6 +23,7 @@ from redkeep.doctor.rulehelpers.memoryusers import (
     unexplained_text,
 )
 from redkeep.doctor.rulehelpers.usagetexts import keys_command, per_second
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.memoryuse import KeyTrend, LargeKey, MemoryUse, Pattern
@@ -40,10 +41,10 @@ _QUEUE_BYTES, _QUEUE_ELEMENTS, _STUCK_ELEMENTS = 4 * _MIB, 20_000, 100_000
 _QUEUE_NAME = re.compile(r"queue|celery|job|task|wait|pending|logstash|beat|outbox", re.IGNORECASE)
 
 _SPLIT = {
-    "string": "split the value, or keep it in another store",
-    "list": "check that its consumers run, or limit its length with LTRIM",
-    "stream": "limit its length with XADD ... MAXLEN or XTRIM",
-    "zset": "remove old members with ZREMRANGEBYSCORE, or split it into many keys",
+    "string": tr("split the value, or keep it in another store"),
+    "list": tr("check that its consumers run, or limit its length with LTRIM"),
+    "stream": tr("limit its length with XADD ... MAXLEN or XTRIM"),
+    "zset": tr("remove old members with ZREMRANGEBYSCORE, or split it into many keys"),
 }
 
 
@@ -81,25 +82,38 @@ def queue_growing(checkup: Checkup) -> Iterator[FindingDraft]:
             if unacknowledged(trend.key, use):
                 yield FindingDraft(
                     node.name,
-                    f"{evidence} (MEMORY USAGE, XINFO GROUPS)",
-                    "let the consumers send XACK for each entry, or read with NOACK. Acknowledge the old entries too: "
-                    "XPENDING lists them",
-                    why="The server remembers each entry that a consumer has read until it is acknowledged. Trimming "
-                    "the stream does not free that memory.",
+                    tr("{evidence} (MEMORY USAGE, XINFO GROUPS)", evidence=evidence),
+                    tr(
+                        "let the consumers send XACK for each entry, or read with NOACK. Acknowledge the old entries too: "
+                        "XPENDING lists them"
+                    ),
+                    why=tr(
+                        "The server remembers each entry that a consumer has read until it is acknowledged. Trimming "
+                        "the stream does not free that memory."
+                    ),
                 )
                 continue
-            evidence += f". It grows by {per_second(trend.growth)} a second" if trend.growth else ""
+            evidence += (
+                tr(". It grows by {rate} a second", rate=per_second(trend.growth)) if trend.growth else ""
+            )
             behind = [
-                f"the group {name[:60]} has not read {unread:,} entries, and not acknowledged {pending:,}"
+                tr(
+                    "the group {name} has not read {unread:,} entries, and not acknowledged {pending:,}",
+                    name=name[:60],
+                    unread=unread,
+                    pending=pending,
+                )
                 for name, (unread, pending) in sorted(trend.groups.items(), key=lambda group: -sum(group[1]))
                 if unread + pending >= (trend.key.elements or 0) / 10
             ]
             evidence += f"; {listed(behind, 2, '; ')}" if behind else ""
-            fix = "start its consumers, or add more. If it is a log that has no consumer, limit its length with LTRIM"
+            fix = tr(
+                "start its consumers, or add more. If it is a log that has no consumer, limit its length with LTRIM"
+            )
             if trend.key.type == "stream":
-                fix = "limit its length with XADD ... MAXLEN ~ N, or XTRIM. XACK does not delete an entry"
-                fix = f"check that the consumers run and send XACK. Then {fix}" if behind else fix
-            yield FindingDraft(node.name, f"{evidence} (MEMORY USAGE)", fix)
+                fix = tr("limit its length with XADD ... MAXLEN ~ N, or XTRIM. XACK does not delete an entry")
+                fix = tr("check that the consumers run and send XACK. Then {fix}", fix=fix) if behind else fix
+            yield FindingDraft(node.name, tr("{evidence} (MEMORY USAGE)", evidence=evidence), fix)
 
 
 def _is_big(key: LargeKey, use: MemoryUse) -> bool:
@@ -125,26 +139,35 @@ def big_key(checkup: Checkup) -> Iterator[FindingDraft]:
         if big:
             growth = next((trend.growth for trend in use.trends if trend.key == big[0]), 0)
             evidence = key_text(big[0], use) + (
-                f". It grows by {per_second(growth)} a second" if growth else ""
+                tr(". It grows by {rate} a second", rate=per_second(growth)) if growth else ""
             )
             others = listed((f"{key.key[:60]} ({human(key.bytes)})" for key in big[1:]), 3)
-            advice = _SPLIT.get(big[0].type, "remove old elements, or split it into many keys")
+            advice = _SPLIT.get(big[0].type, tr("remove old elements, or split it into many keys"))
             if crowded_group(big[0], use):
-                advice = "give each consumer a name that stays the same, and remove old ones with XGROUP DELCONSUMER"
+                advice = tr(
+                    "give each consumer a name that stays the same, and remove old ones with XGROUP DELCONSUMER"
+                )
             yield FindingDraft(
                 node.name,
-                evidence + (f". Also large: {others}" if others else "") + " (MEMORY USAGE)",
+                evidence
+                + (tr(". Also large: {others}", others=others) if others else "")
+                + tr(" (MEMORY USAGE)"),
                 (
-                    f"{advice}. If you do not need the key, delete it with UNLINK, because DEL blocks the server. To "
-                    "see all large keys:",
+                    tr(
+                        "{advice}. If you do not need the key, delete it with UNLINK, because DEL blocks the server. To "
+                        "see all large keys:",
+                        advice=advice,
+                    ),
                     keys_command(checkup, node, "--all"),
                 ),
             )
         elif use.unexplained >= max(2 * _BIG_BYTES, use.bytes) and not (
             subscriptions_text(node) or tracking_text(node)
         ):
-            fix = "this measures every key, and names the largest:", keys_command(checkup, node, "--all")
-            yield FindingDraft(node.name, f"{unexplained_text(use)} (MEMORY USAGE, INFO memory)", fix)
+            fix = tr("this measures every key, and names the largest:"), keys_command(checkup, node, "--all")
+            yield FindingDraft(
+                node.name, tr("{evidence} (MEMORY USAGE, INFO memory)", evidence=unexplained_text(use)), fix
+            )
 
 
 #: Keys without an expiry matter from this size, or when the memory is this full.
@@ -172,23 +195,29 @@ def keys_without_expiry(checkup: Checkup) -> Iterator[FindingDraft]:
         for pattern in use.patterns[:4]:
             size = pattern.bytes_without_expiry or 0
             if sign := _sign_of_late_expiry(node, pattern, use, limit):
-                advice = (
+                advice = tr(
                     "let the application set a shorter time, and check its unit: EX, SETEX and EXPIRE take seconds, not "
                     "milliseconds or a date. Then shorten that of the existing keys. To see all patterns:"
                 )
-                evidence = f"{pattern_text(pattern, use)}. {sign} (MEMORY USAGE, PTTL)"
-                why = "These keys expire too late to keep the memory from becoming full."
+                evidence = tr(
+                    "{pattern}. {sign} (MEMORY USAGE, PTTL)", pattern=pattern_text(pattern, use), sign=sign
+                )
+                why = tr("These keys expire too late to keep the memory from becoming full.")
                 yield FindingDraft(node.name, evidence, (advice, keys_command(checkup, node)), why)
                 break
             if (pattern.without_expiry or 0) < 100 or not _dominates(size, use):
                 continue
             if 0 < limit * _FILLING <= process.used and not (is_nearly_full(node) and policy == "noeviction"):
                 room = (
-                    f"maxmemory {human(limit)}, and {policy} does not evict them"
+                    tr(
+                        "maxmemory {limit}, and {policy} does not evict them",
+                        limit=human(limit),
+                        policy=policy,
+                    )
                     if process.limit
-                    else "the host's memory"
+                    else tr("the host's memory")
                 )
-                sign = f"The server uses {process.used / limit:.0%} of {room}"
+                sign = tr("The server uses {share:.0%} of {room}", share=process.used / limit, room=room)
             elif not (
                 sign := _sign_of_a_leak(node, pattern)
                 if size >= _LEAK_BYTES or _takes_the_limit(size, use)
@@ -197,10 +226,12 @@ def keys_without_expiry(checkup: Checkup) -> Iterator[FindingDraft]:
                 continue
             yield FindingDraft(
                 node.name,
-                f"{pattern_text(pattern, use)}. {sign} (MEMORY USAGE, PTTL)",
+                tr("{pattern}. {sign} (MEMORY USAGE, PTTL)", pattern=pattern_text(pattern, use), sign=sign),
                 (
-                    "let the application set an expiry with each write (SET ... EX, or EXPIRE). Then give one to the "
-                    "existing keys, or delete them. To see all patterns:",
+                    tr(
+                        "let the application set an expiry with each write (SET ... EX, or EXPIRE). Then give one to the "
+                        "existing keys, or delete them. To see all patterns:"
+                    ),
                     keys_command(checkup, node),
                 ),
             )
@@ -222,13 +253,18 @@ def _sign_of_late_expiry(node: Node, pattern: Pattern, use: MemoryUse, limit: in
     if not (is_large and _dominates(pattern.bytes, use)):
         return ""
     if ttl_s >= _ENDLESS_TTL_S:
-        return "That is as good as never"
+        return tr("That is as good as never")
     gain = sum(usage.rate(name, "expires") for name in _databases(usage)) if usage else 0.0
     needed = int(gain * ttl_s * pattern.bytes / pattern.keys)
     if usage and gain >= max(_LEAK_KEYS_PER_S / 4, 4 * usage.rate("expired_keys")) and 0 < limit < needed / 2:
-        return (
-            f"The server gains {per_second(gain)} keys a second. In {duration(ttl_s)}, that makes {human(needed)}, but "
-            f"{'maxmemory is' if process.limit else 'the host has'} {human(limit)}"
+        return tr(
+            "The server gains {rate} keys a second. In {ttl}, that makes {needed}, but {room}",
+            rate=per_second(gain),
+            ttl=duration(ttl_s),
+            needed=human(needed),
+            room=tr("maxmemory is {size}", size=human(limit))
+            if process.limit
+            else tr("the host has {size}", size=human(limit)),
         )
     return ""
 
@@ -239,14 +275,15 @@ def _databases(usage: Usage) -> list[str]:
 
 def _sign_of_a_leak(node: Node, pattern: Pattern) -> str:
     if pattern.keys * _MEANT_TO_EXPIRE <= pattern.keys - (pattern.without_expiry or 0):
-        return "The others have probably lost their expiry: SET without EX or KEEPTTL removes it"
+        return tr("The others have probably lost their expiry: SET without EX or KEEPTTL removes it")
     if _TEMPORARY.search(pattern.pattern):
-        return "Their name says that they are temporary, but nothing deletes or evicts them"
+        return tr("Their name says that they are temporary, but nothing deletes or evicts them")
     if (usage := node.usage) and not process_memory(node.info).limit and usage.rise("used_memory"):
         rate = sum(usage.rate(name, "keys") - usage.rate(name, "expires") for name in _databases(usage))
         if rate >= _LEAK_KEYS_PER_S:
-            return (
-                f"The server gains {per_second(rate)} keys without an expiry a second, and has no maxmemory"
+            return tr(
+                "The server gains {rate} keys without an expiry a second, and has no maxmemory",
+                rate=per_second(rate),
             )
     return ""
 
@@ -279,7 +316,7 @@ def script_cache(checkup: Checkup) -> Iterator[FindingDraft]:
             continue  # memory-full names them
         if count >= _MANY_SCRIPTS and process.scripts >= _SCRIPT_BYTES:
             evidence, fix = scripts_evidence(checkup, node)
-            yield FindingDraft(node.name, f"{evidence} (INFO memory)", fix)
+            yield FindingDraft(node.name, tr("{evidence} (INFO memory)", evidence=evidence), fix)
 
 
 #: Waste matters from this size, if it is also half of the used memory. A process has about 10 MiB of code.
@@ -297,31 +334,40 @@ def memory_fragmented(checkup: Checkup) -> Iterator[FindingDraft]:
         if waste < max(_WASTE_BYTES, process.used / 2) or number(node.info.get("active_defrag_running")):
             continue
         peak = number(node.info.get("used_memory_peak"))
-        after = f", after a peak of {human(peak)}" if peak > process.used * 1.5 else ""
+        after = tr(", after a peak of {peak}", peak=human(peak)) if peak > process.used * 1.5 else ""
         yield FindingDraft(
             node.name,
-            f"fragmentation wastes {human(waste)}: the process has {human(process.resident)}, but uses only "
-            f"{human(process.used)}{after} (INFO memory)",
+            tr(
+                "fragmentation wastes {waste}: the process has {resident}, but uses only "
+                "{used}{after} (INFO memory)",
+                waste=human(waste),
+                resident=human(process.resident),
+                used=human(process.used),
+                after=after,
+            ),
             _defragment_fix(checkup, node, waste),
         )
 
 
 def _defragment_fix(checkup: Checkup, node: Node, waste: int) -> Fix:
-    restart = f"new keys will use this memory. To give it back to the host, {restart_advice(checkup)}"
+    restart = tr(
+        "new keys will use this memory. To give it back to the host, {restart}",
+        restart=restart_advice(checkup),
+    )
     # activedefrag needs the engine's own jemalloc. Packages of distributions link to that of the system, and refuse it.
     packaged = node.info.get("executable", "").startswith("/usr/bin/")
     if not node.persists and not checkup.has_replicas(node) and node.role == "primary":
-        restart += ". This server saves nothing, so first run SAVE, or its keys are lost"
+        restart += tr(". This server saves nothing, so first run SAVE, or its keys are lost")
     if packaged or not node.info.get("mem_allocator", "").startswith("jemalloc"):
         return restart
     threshold = number(node.setting("active-defrag-ignore-bytes"))
     return (
-        "let the server move its values together, which takes some processor time:",
+        tr("let the server move its values together, which takes some processor time:"),
         *(
             [set_and_save(checkup, node, "active-defrag-ignore-bytes", "32mb")]
             if threshold > waste / 2
             else []
         ),
         set_and_save(checkup, node, "activedefrag", "yes"),
-        f"if this build refuses that: {restart}",
+        tr("if this build refuses that: {restart}", restart=restart),
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from redkeep.doctor.registry import Need, Rule
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.topology import Unreachable
@@ -16,47 +17,53 @@ NOT_CHECKED = "not-checked"
 _NEEDS: dict[Need, tuple[str, str]] = {
     "config": (
         "CONFIG GET",
-        "use a user with +config|get, or ask the provider which of these settings it manages",
+        tr("use a user with +config|get, or ask the provider which of these settings it manages"),
     ),
-    "acl": ("ACL LIST", "use a user with +acl|list"),
-    "cluster": ("CLUSTER NODES", "use a user with +cluster|nodes +cluster|info +cluster|slots"),
-    "sentinel": ("SENTINEL MASTERS", "use a user with +sentinel on the Sentinels"),
-    "modules": ("MODULE LIST", "use a user with +module|list"),
+    "acl": ("ACL LIST", tr("use a user with +acl|list")),
+    "cluster": ("CLUSTER NODES", tr("use a user with +cluster|nodes +cluster|info +cluster|slots")),
+    "sentinel": ("SENTINEL MASTERS", tr("use a user with +sentinel on the Sentinels")),
+    "modules": ("MODULE LIST", tr("use a user with +module|list")),
     "data": (
-        "small values (SCAN, STRLEN, GETRANGE)",
-        "use a user with +scan +strlen +getrange, and all keys: %R~*",
+        tr("small values (SCAN, STRLEN, GETRANGE)"),
+        tr("use a user with +scan +strlen +getrange, and all keys: %R~*"),
     ),
     "keys": (
-        "what fills the memory",
-        "use a user with +scan +memory|usage +pttl +type +select, and all keys: %R~*",
+        tr("what fills the memory"),
+        tr("use a user with +scan +memory|usage +pttl +type +select, and all keys: %R~*"),
     ),
-    "latency": ("LATENCY LATEST", "use a user with +latency|latest"),
+    "latency": ("LATENCY LATEST", tr("use a user with +latency|latest")),
     "load": (
-        "what the server is busy with",
-        "use a user with +info +client|list +slowlog|get +time; to name keys also +scan +type +object +memory|usage %R~*",
+        tr("what the server is busy with"),
+        tr(
+            "use a user with +info +client|list +slowlog|get +time; to name keys also +scan +type +object +memory|usage %R~*"
+        ),
     ),
     "vantage": (
-        "connections from the clients' hosts",
-        "run the check on such a host, or specify one with --from USER@HOST",
+        tr("connections from the clients' hosts"),
+        tr("run the check on such a host, or specify one with --from USER@HOST"),
     ),
-    "host": ("the host", "add --ssh USER@HOST, or run the check on that host"),
+    "host": (tr("the host"), tr("add --ssh USER@HOST, or run the check on that host")),
     "process": (
-        "the server's process",
-        "add --ssh USER@HOST for its host, or run the check there as root",
+        tr("the server's process"),
+        tr("add --ssh USER@HOST for its host, or run the check there as root"),
     ),
     "restart": (
-        "the server's restart policy",
-        "check by hand: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; 'always' and 'unless-stopped' "
-        "restart the server at once, 'no' and 'on-failure' might leave it down",
+        tr("the server's restart policy"),
+        tr(
+            "check by hand: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; 'always' and 'unless-stopped' "
+            "restart the server at once, 'no' and 'on-failure' might leave it down"
+        ),
     ),
     "file": (
-        "the server's configuration file",
-        "add --ssh USER@HOST for its host (root, or sudo without a password), or run the check there as root",
+        tr("the server's configuration file"),
+        tr(
+            "add --ssh USER@HOST for its host (root, or sudo without a password), or run the check there as root"
+        ),
     ),
 }
 
 #: Redkeep has all logins of a deployment that it manages.
-_MANAGED_FIX = (
+_MANAGED_FIX = tr(
     "redkeep status shows what does not answer; redkeep apply starts stopped nodes and restores logins"
 )
 
@@ -68,20 +75,26 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
         if isinstance(node.view, Unreachable)
     )
     for reason, names in unreachable.items():
-        why = "These nodes are known only from the replies of other nodes. They were not checked."
+        why = tr("These nodes are known only from the replies of other nodes. They were not checked.")
         fix = _MANAGED_FIX if checkup.spec else _unreachable_fix(reason)
         yield Finding(NOT_CHECKED, "info", listed(names), reason, why, fix, about=frozenset(names))
     if checkup.unqueried:
         yield Finding(
             NOT_CHECKED,
             "info",
-            "deployment",
-            f"{len(checkup.visits)} addresses were queried, and the nodes list {checkup.unqueried} more addresses",
-            "No deployment is that large: a node lists false addresses. The remaining addresses were not checked.",
-            "see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS",
+            tr("deployment"),
+            tr(
+                "{count} addresses were queried, and the nodes list {unqueried} more addresses",
+                count=len(checkup.visits),
+                unqueried=checkup.unqueried,
+            ),
+            tr(
+                "No deployment is that large: a node lists false addresses. The remaining addresses were not checked."
+            ),
+            tr("see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS"),
         )
     for host in checkup.skipped_hosts:
-        what = "connections from it" if host.purpose == "vantage" else "the host"
+        what = tr("connections from it") if host.purpose == "vantage" else tr("the host")
         needs = {"vantage"} if host.purpose == "vantage" else {"host", "process", "file"}
         skipped = [rule for rule in rules if needs & {*rule.needs}]
         yield skipped_rules(skipped, [host.name], f"{what}: {host.reason}", host.next)
@@ -91,12 +104,12 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
             if skipped and reason:
                 advice = _MANAGED_FIX if checkup.spec and need != "vantage" else fix
                 if reason.startswith(("LOADING", "BUSY")):
-                    advice = "check again when the server answers all commands"
-                yield skipped_rules(skipped, names, f"{what}: {reason}", advice)
+                    advice = tr("check again when the server answers all commands")
+                yield skipped_rules(skipped, names, what + ": " + reason, advice)
 
 
 def skipped_rules(rules: Iterable[Rule], subjects: list[str], evidence: str, fix: str) -> Finding:
-    why = f"These rules were skipped: {', '.join(sorted(rule.id for rule in rules))}."
+    why = tr("These rules were skipped: {rules}.", rules=", ".join(sorted(rule.id for rule in rules)))
     return Finding(NOT_CHECKED, "info", listed(subjects), evidence, why, fix, about=frozenset(subjects))
 
 
@@ -107,12 +120,12 @@ def _login_problem(checkup: Checkup, node: Node) -> str:
 
 def _unreachable_fix(reason: str) -> str:
     if "--trust-discovered" in reason or "--allow-clear-text" in reason:
-        return "if these are your servers, repeat the command with that option"
+        return tr("if these are your servers, repeat the command with that option")
     if reason.startswith(("NOAUTH", "WRONGPASS", "ERR invalid password", "no password")):
-        return "give the password: redis://:PASSWORD@HOST, REDKEEP_PASSWORD, or --password-file"
+        return tr("give the password: redis://:PASSWORD@HOST, REDKEEP_PASSWORD, or --password-file")
     if "max number of clients" in reason:
-        return "free some connections first (maxclients-reached)"
-    return (
+        return tr("free some connections first (maxclients-reached)")
+    return tr(
         "start these nodes (a primary only after a failover), or let this computer connect to them. "
         "If they are reachable at another address, add that address: redkeep check FIRST OTHER ..."
     )
@@ -122,13 +135,17 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
     """Returns why ``need`` is unavailable for this node; empty if it is available or does not apply."""
     if need == "restart":
         hidden = node.process and node.process.supervisor == "container" and not node.process.restart
-        return "it runs in a container, and the host does not show its restart policy" if hidden else ""
+        return tr("it runs in a container, and the host does not show its restart policy") if hidden else ""
     if need in ("host", "process", "file"):
         return _why_missing_on_host(checkup, node, need)
     if need == "vantage":
         tried = {name: vantage.visits.get(node.address) for name, vantage in checkup.vantages.items()}
         return "; ".join(
-            f"from {name}: {visit.detail if visit and visit.detail else 'not tried'}"
+            tr(
+                "from {place}: {reason}",
+                place=name,
+                reason=visit.detail if visit and visit.detail else tr("not tried"),
+            )
             for name, visit in tried.items()
             if visit is None or visit.outcome == "untried"
         )
@@ -147,17 +164,17 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
     }.get(need, need in errors or "details" in errors)
     if not lacking:
         return ""
-    return errors.get(need) or errors.get("details", "refused")
+    return errors.get(need) or errors.get("details", tr_in("command", "refused"))
 
 
 def _why_missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
     host = checkup.hosts.get(node.host)
     if host is None:
-        return "no access: the host is not this computer, and was not given with --ssh"
+        return tr("no access: the host is not this computer, and was not given with --ssh")
     if isinstance(host.facts, Unreachable):
         return host.facts.reason
     if need == "process" and node.live_view and node.process is None:
-        return "not found among the processes of its host (in a container?)"
+        return tr("not found among the processes of its host (in a container?)")
     if need == "file" and node.process and node.process.settings is None:
-        return f"{node.process.config_file} is not readable"
+        return tr("{file} is not readable", file=node.process.config_file)
     return ""

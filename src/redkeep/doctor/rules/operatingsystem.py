@@ -9,6 +9,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import restart_advice
 from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand, InspectedHost, inspected_hosts
 from redkeep.doctor.rulehelpers.ownservers import APPLY
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import human
@@ -43,7 +44,9 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
     enabled = [host for host in inspected_hosts(checkup) if host.facts.kernel.get(name) == "always"]
     affected = [host for host in enabled if not all(disables_huge_pages(node) for node, _ in host.servers)]
     script = f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf"
-    yield from _kernel_findings(checkup, name, file, affected, script, f"then {restart_advice(checkup)}")
+    yield from _kernel_findings(
+        checkup, name, file, affected, script, tr("then {restart}", restart=restart_advice(checkup))
+    )
 
 
 def _kernel_findings(
@@ -59,7 +62,9 @@ def _kernel_findings(
             listed(host.name for host in hosts),
             f"{name} {value} ({file})",
             _as_root_fix(checkup, hosts, script, next_step),
-            accepted="the container's host sets this, and it cannot be changed inside" if read_only else "",
+            accepted=tr("the container's host sets this, and it cannot be changed inside")
+            if read_only
+            else "",
             safe=not read_only and value != "2",  # vm.overcommit_memory 2 is a deliberate choice
         )
 
@@ -68,12 +73,18 @@ def _kernel_findings(
 def swapping(checkup: Checkup) -> Iterator[FindingDraft]:
     for host in inspected_hosts(checkup):
         swapped = {node.name: node.process.swapped or 0 for node, _ in host.servers if node.process}
-        if large := [f"{human(size)} of {name}" for name, size in swapped.items() if size >= _MIN_SWAP_BYTES]:
-            swappiness = host.facts.kernel.get("vm.swappiness", "not known")
-            evidence = (
-                f"swapped out: {listed(large)} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}"
+        if large := [
+            tr("{size} of {name}", size=human(size), name=name)
+            for name, size in swapped.items()
+            if size >= _MIN_SWAP_BYTES
+        ]:
+            swappiness = host.facts.kernel.get("vm.swappiness", tr("not known"))
+            evidence = tr(
+                "swapped out: {large} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}",
+                large=listed(large),
+                swappiness=swappiness,
             )
-            advice = "add memory to the host or run fewer servers on it, then run there:"
+            advice = tr("add memory to the host or run fewer servers on it, then run there:")
             yield FindingDraft(host.name, evidence, (advice, Command("sysctl -w vm.swappiness=1")))
 
 
@@ -88,14 +99,25 @@ def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
             files = (
-                "the `settings` of the deployment file"
+                tr("the `settings` of the deployment file")
                 if checkup.spec
-                else "the servers' configuration files"
+                else tr("the servers' configuration files")
             )
-            next_step = f"then {restart_advice(checkup)}. Or set tcp-backlog {limit} in {files}"
+            next_step = tr(
+                "then {restart}. Or set tcp-backlog {limit} in {files}",
+                restart=restart_advice(checkup),
+                limit=limit,
+                files=files,
+            )
             yield FindingDraft(
                 host.name,
-                f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
+                tr(
+                    "{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {nodes} (CONFIG GET)",
+                    name=name,
+                    limit=limit,
+                    largest=largest,
+                    nodes=listed(capped),
+                ),
                 _as_root_fix(checkup, [host], script, next_step),
                 safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in host.facts.kernel,
             )
@@ -114,23 +136,37 @@ def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
             groups[process.open_files, actual, wanted].append(node)
     for (files, lowered, asked), nodes in groups.items():
         unit = next(
-            (n.process.supervisor for n in nodes if n.process and n.process.supervisor), "the systemd unit"
+            (n.process.supervisor for n in nodes if n.process and n.process.supervisor),
+            tr("the systemd unit"),
         )
         yield FindingDraft(
             listed(nodes),
-            f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
+            tr(
+                "{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
+                files=files,
+                lowered=lowered,
+                asked=asked,
+            ),
             (APPLY, Command("redkeep restart"))
             if checkup.spec and not checkup.spec.is_local
-            else f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
-            f"then {restart_advice(checkup)}",
+            else tr(
+                "set LimitNOFILE={files} or more in {unit} (systemctl edit), or raise ulimit -n, "
+                "then {restart}",
+                files=asked + _RESERVED_FDS,
+                unit=unit,
+                restart=restart_advice(checkup),
+            ),
         )
 
 
 @rule("clock-skew", "warning", needs=("host",))
 def clocks(checkup: Checkup) -> Iterator[FindingDraft]:
     if skew := clock_skew({host.name: host.facts for host in inspected_hosts(checkup)}):
-        fix = f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")
-        yield FindingDraft(skew.fast, f"{skew} (output of date on both hosts)", fix)
+        fix = (
+            tr("on {fast} and {slow}, use chrony or run:", fast=skew.fast, slow=skew.slow),
+            Command("timedatectl set-ntp true"),
+        )
+        yield FindingDraft(skew.fast, tr("{skew} (output of date on both hosts)", skew=skew), fix)
 
 
 def _as_root_fix(checkup: Checkup, hosts: Sequence[InspectedHost], script: str, next_step: str = "") -> Fix:
@@ -139,7 +175,7 @@ def _as_root_fix(checkup: Checkup, hosts: Sequence[InspectedHost], script: str, 
     command = HostCommand(script)
     command.hosts = hosts
     return (
-        f"as root on {listed(host.name for host in hosts)}:",
+        tr("as root on {hosts}:", hosts=listed(host.name for host in hosts)),
         command,
         *([next_step] if next_step else []),
     )

@@ -17,6 +17,7 @@ from redkeep.doctor.rulehelpers.commands import (
 )
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed
@@ -34,27 +35,31 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
         if is_loopback(checkup.ip_of(node)):
             if not listens_beyond_loopback(node) or listen_setting(node, "protected-mode") != "no":
                 continue
-            source = "its file" if is_sentinel else "CONFIG GET"
-            settings = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
+            source = tr("its file") if is_sentinel else "CONFIG GET"
+            settings = tr(
+                "bind {bind}, protected-mode no ({source}), and ",
+                bind=listen_setting(node, "bind") or tr("(all)"),
+                source=source,
+            )
         answered = [
             name for name, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok
         ]
         if len(answered) > 1:
-            evidence = "PING and INFO without a password were answered"
+            evidence = tr("PING and INFO without a password were answered")
         else:
-            evidence = f"{answered[0]} without a password was answered"
+            evidence = tr("{command} without a password was answered", command=answered[0])
         # On a Sentinel that Redkeep set up, a client without a password can only look up the primary.
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
         yield FindingDraft(
             node.name,
-            f"{settings}{evidence}{address_suffix(node)}",
+            settings + evidence + address_suffix(node),
             _password_fix(checkup, node),
             why=_OPEN_SENTINEL if is_sentinel else "",
-            accepted="the deployment file says sentinel_auth: none" if is_sentinel and intended else "",
+            accepted=tr("the deployment file says sentinel_auth: none") if is_sentinel and intended else "",
         )
 
 
-_OPEN_SENTINEL = (
+_OPEN_SENTINEL = tr(
     "Anyone who reaches this port can start failovers, and send clients to another primary (SENTINEL MONITOR). "
     "That server then receives their password and their writes."
 )
@@ -64,18 +69,21 @@ def _password_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec is not None:
         if checkup.spec.auth == "password":
             return RESTORE_BY_APPLY
-        return "write `auth: password` into the deployment file, then run redkeep apply"
+        return tr("write `auth: password` into the deployment file, then run redkeep apply")
     if node.live_view and node.live_view.role == "sentinel":
         lines = "requirepass PASSWORD"
         if node.live_view.engine.supports(Capability.SENTINEL_ACL):
-            lines += " and sentinel sentinel-pass PASSWORD"
-        return (
-            f"let only clients and the other Sentinels reach port {node.address.port} (security group). Or add {lines} to "
-            f"{config_file_of(node)} on all Sentinels at once, restart them, and set the Sentinel password in the clients"
+            lines = tr("{first} and {second}", first=lines, second="sentinel sentinel-pass PASSWORD")
+        return tr(
+            "let only clients and the other Sentinels reach port {port} (security group). Or add {lines} to "
+            "{file} on all Sentinels at once, restart them, and set the Sentinel password in the clients",
+            port=node.address.port,
+            lines=lines,
+            file=config_file_of(node),
         )
     visits = [checkup.visit(n) for n, _ in checkup.servers]
     if not all(visit and visit.allows_anonymous for visit in visits):
-        return (
+        return tr(
             "first make sure that its applications, replicas and Sentinels send a password. Then set masterauth and "
             "requirepass to the password of the other servers"
         )
@@ -91,13 +99,13 @@ def weak_password(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
     if checkup.spec:
-        return "set a stronger password under `passwords` in the deployment file, then run redkeep apply"
+        return tr("set a stronger password under `passwords` in the deployment file, then run redkeep apply")
     locks_out = any(protected_mode_would_lock_out(n) for n, _ in checkup.servers)
     if reason.startswith("user ") or locks_out or not checkup.answering:  # a user without INFO sees no server
         return (
-            "add a new password on every server:",
+            tr("add a new password on every server:"),
             "ACL SETUSER NAME >NEW-PASSWORD",
-            "Switch the applications to it. Then remove the old password:",
+            tr("Switch the applications to it. Then remove the old password:"),
             "ACL SETUSER NAME <OLD-PASSWORD",
         )
     return _new_password_fix(checkup)
@@ -105,14 +113,14 @@ def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
 
 def _weakness(checkup: Checkup, node: Node) -> str:
     if (password := node.setting("requirepass")) and (reason := weakness(password)):
-        return f"requirepass is {reason} (CONFIG GET)"
+        return tr("requirepass is {reason} (CONFIG GET)", reason=reason)
     visit = checkup.visit(node)
     if visit and visit.weakness:
-        return f"the password used for this check is {visit.weakness}"
+        return tr("the password used for this check is {weakness}", weakness=visit.weakness)
     common = [
         name for name, u in acl_users(node).items() if u.on and any(d in COMMON_DIGESTS for d in u.digests)
     ]
-    return f"user {listed(common)} has a very common password (ACL LIST)" if common else ""
+    return tr("user {users} has a very common password (ACL LIST)", users=listed(common)) if common else ""
 
 
 def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
@@ -124,8 +132,10 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
     servers, sentinels = [n for n, _ in checkup.servers], [n for n, _ in checkup.sentinels]
     if any(v.engine.version.major < 6 for _, v in checkup.servers):
         return (
-            "change these at the same time: requirepass and masterauth on every server, auth-pass on the "
-            "Sentinels, and the applications",
+            tr(
+                "change these at the same time: requirepass and masterauth on every server, auth-pass on the "
+                "Sentinels, and the applications"
+            ),
         )
     client = loop_cli(checkup, servers)
     with_aclfile = [n for n in servers if n.setting("aclfile")]
@@ -148,7 +158,7 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
             prefix = f"{sentinel_client} SENTINEL SET {shlex.quote(name)}"
             lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass {NEW}")
     lines.append(
-        "give the applications this password, with the user name default. When all applications use it:"
+        tr("give the applications this password, with the user name default. When all applications use it:")
     )
     # send both commands over one connection: a second connection would need the new password
     reset = "ACL SETUSER default resetpass >%s\\n"

@@ -9,6 +9,8 @@ from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
 from redkeep.doctor.rulehelpers.commands import cli, save_users_commands
 from redkeep.doctor.rulehelpers.logins import acl_users, missing_rights_fix
 from redkeep.doctor.rulehelpers.ownservers import APPLY
+from redkeep.messages import tr, trn
+from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed
@@ -31,9 +33,12 @@ def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
             commands = listed(existing).upper()
             yield FindingDraft(
                 node.name,
-                f"all clients may run {commands} (COMMAND INFO)",
-                f"add rename-command for each of {commands} to the configuration file. "
-                "If Sentinels watch this server, do not rename CONFIG and REPLICAOF",
+                tr("all clients may run {commands} (COMMAND INFO)", commands=commands),
+                tr(
+                    "add rename-command for each of {commands} to the configuration file. "
+                    "If Sentinels watch this server, do not rename CONFIG and REPLICAOF",
+                    commands=commands,
+                ),
             )
 
 
@@ -42,25 +47,35 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
 
     The fix still allows CONFIG REWRITE: that command saves this change, and Sentinels need it in every failover.
     """
-    evidence = (
-        f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
+    evidence = trn(
+        "the user {users} may run {commands} (ACL LIST)",
+        "the users {users} may run {commands} (ACL LIST)",
+        len(names),
+        users=listed(names),
+        commands=listed(allowed).upper(),
     )
     if checkup.spec:
-        advice = "if `application: {allow: ...}` in the deployment file lists these commands, remove them there. Then:"
+        advice = tr(
+            "if `application: {allow: ...}` in the deployment file lists these commands, remove them there. Then:"
+        )
         return FindingDraft(node.name, evidence, (advice, APPLY))
     # if CLIENT LIST is refused, it is unknown which user the Sentinels log in as
     user_unknown = "clients" in node.details.refused and checkup.sentinels
     used_by_sentinels = [name for name in names if user_unknown or name in node.details.sentinel_users]
     revoked = [c for c in allowed if not (used_by_sentinels and c == "replicaof")]
-    needed = f"Sentinels log in as {listed(used_by_sentinels)} and need REPLICAOF"
-    advice = f"{needed}. Give them their own user: redkeep explain dangerous-commands"
+    needed = tr("Sentinels log in as {users} and need REPLICAOF", users=listed(used_by_sentinels))
+    advice = tr("{needed}. Give them their own user: redkeep explain dangerous-commands", needed=needed)
     if not revoked:
         return FindingDraft(node.name, evidence, advice, accepted=needed)
     rights = []
     for command in revoked:
         rights += ["-config", "+config|rewrite"] if command == "config" else [f"-{command}"]
     fix = (
-        f"this also affects you if you log in as {listed(names)}; ACL SETUSER {names[0]} +@all undoes it:",
+        tr(
+            "this also affects you if you log in as {users}; ACL SETUSER {user} +@all undoes it:",
+            users=listed(names),
+            user=names[0],
+        ),
         *(cli(checkup, node, "ACL", "SETUSER", name, *rights) for name in names),
         *save_users_commands(checkup, node),
         *([advice] if revoked != allowed else []),
@@ -93,27 +108,35 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
         denials.sort(key=lambda pair: pair[1].what)
         counts = by_key((denial.what, denial.count) for _, denial in denials)
         summary = ", ".join(
-            f"{c.replace('|', ' ').upper()} ({sum(each)} times)" for c, each in counts.items()
+            tr("{command} ({count} times)", command=c.replace("|", " ").upper(), count=sum(each))
+            for c, each in counts.items()
         )
         minutes = min(denial.seconds_ago for _, denial in denials) // 60
-        alternatives = dict.fromkeys(alternative_to(c).replace("this", "the deployment") for c in counts)
+        alternatives = dict.fromkeys(
+            recognized(alternative_to(c).replace("this", "the deployment")) for c in counts
+        )
         yield FindingDraft(
-            "deployment",
-            f"the user {user} was denied {summary}, most recently {minutes:.0f} min ago (ACL LOG)",
+            tr("deployment"),
+            tr(
+                "the user {user} was denied {summary}, most recently {minutes:.0f} min ago (ACL LOG)",
+                user=user,
+                summary=summary,
+                minutes=minutes,
+            ),
             list(alternatives) if has_alternative else _allow_fix(checkup, denials[0][0], user, list(counts)),
         )
 
 
 def _allow_fix(checkup: Checkup, node: Node, user: str, commands: list[str]) -> Fix:
     if checkup.spec is None:
-        return "on every server, if the application needs it:", *missing_rights_fix(
+        return tr("on every server, if the application needs it:"), *missing_rights_fix(
             checkup, node, user, commands
         )
     current = checkup.spec.application
     words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
     denied = [word for word in commands if word in current.deny]
     return (
-        "if the application needs this access, add this to the deployment file, and run redkeep apply:",
+        tr("if the application needs this access, add this to the deployment file, and run redkeep apply:"),
         f"application: {{allow: [{words}]}}",
-        *([f"and remove {', '.join(denied)} from the key `deny`"] if denied else []),
+        *([tr("and remove {denied} from the key `deny`", denied=", ".join(denied))] if denied else []),
     )

@@ -16,6 +16,7 @@ from redkeep.doctor.rulehelpers.startfailures import (
     is_dedicated_folder,
 )
 from redkeep.doctor.rules.intrusion import signs_in_settings
+from redkeep.messages import joined, tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.process import Disk
@@ -35,16 +36,19 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
         refusing = view.info.get("aof_last_write_status") == "err" or (
             node.setting("save") != "" and node.setting("stop-writes-on-bgsave-error") != "no"
         )
-        consequence = "Applications notice nothing until the next restart."
+        consequence = tr("Applications notice nothing until the next restart.")
         if refusing:
-            consequence = "Writes are refused until saving works again (MISCONF)."
+            consequence = tr("Writes are refused until saving works again (MISCONF).")
         if not _full_disk(node) and (reason := _failure_reason(node)):
-            failed.append(f"its log says: {reason}")
+            failed.append(tr("its log says: {reason}", reason=reason))
         yield FindingDraft(
             node.name,
             "; ".join(failed),
             (refusing and _failover_fix(checkup, node, view)) or _persistence_fix(checkup, node),
-            why=f"Newer writes are only in memory, and are lost if the server stops. {consequence}",
+            why=tr(
+                "Newer writes are only in memory, and are lost if the server stops. {consequence}",
+                consequence=consequence,
+            ),
         )
 
 
@@ -58,9 +62,12 @@ def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ..
     if not (view.cluster and healthy and all(healthy) and promote):
         return ()
     return (
-        "the Cluster does not replace a primary that cannot save. Promote the replica:",
+        tr("the Cluster does not replace a primary that cannot save. Promote the replica:"),
         *promote,
-        f"then check again for advice on {node}. That server exits if it cannot write its nodes.conf",
+        tr(
+            "then check again for advice on {node}. That server exits if it cannot write its nodes.conf",
+            node=node,
+        ),
     )
 
 
@@ -69,14 +76,19 @@ def _failures(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
     if info.get("rdb_last_bgsave_status") == "err":
         saved = number(info.get("rdb_last_save_time"))
         age = duration(max(0.0, checkup.time.timestamp() - saved))
-        since = f", the last good snapshot is {age} old" if saved > 0 else ""
-        yield f"rdb_last_bgsave_status:err (INFO persistence){since}"
+        since = tr(", the last good snapshot is {age} old", age=age) if saved > 0 else ""
+        yield tr("rdb_last_bgsave_status:err (INFO persistence){since}", since=since)
     if info.get("aof_enabled") == "1":
         for field in ("aof_last_write_status", "aof_last_bgrewrite_status"):
             if info.get(field) == "err":
                 yield f"{field}:err (INFO persistence)"
     if disk := _full_disk(node):
-        yield f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}"
+        yield tr(
+            "{free} of {size} are free in {folder}",
+            free=human(disk.free),
+            size=human(disk.size),
+            folder=disk.folder,
+        )
 
 
 def _full_disk(node: Node) -> Disk | None:
@@ -140,9 +152,9 @@ def _save_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:
 
 def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if any(signs_in_settings(node)):
-        return "do not let the server save to its current path: see signs-of-intrusion first"
+        return tr("do not let the server save to its current path: see signs-of-intrusion first")
     # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
-    folder = node.setting("dir") or ("its dir", *node.file_values("dir"))[-1]
+    folder = node.setting("dir") or (tr("its dir"), *node.file_values("dir"))[-1]
     reason = _failure_reason(node)
     path, dedicated = shlex.quote(folder), is_dedicated_folder(folder)
     append_only = node.setting("appendonly") == "yes"
@@ -152,15 +164,20 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     supervisor = node.process.supervisor if node.process else ""
     unit = supervisor if supervisor.endswith(".service") and not append_only else ""
     if checkup.spec and reason == "No such file or directory":
-        return "the data folder was removed while the server ran. This sets the node up again:", APPLY
+        return tr("the data folder was removed while the server ran. This sets the node up again:"), APPLY
     if checkup.spec and reason == "Read-only file system":
-        return f"the disk of {folder} is read-only, often after disk errors (dmesg). Repair it, then:", *save
+        return tr(
+            "the disk of {folder} is read-only, often after disk errors (dmesg). Repair it, then:",
+            folder=folder,
+        ), *save
     if reason == "Permission denied" and (dedicated or checkup.spec):
-        return "let the server's user write to the data folder:", on_host(checkup, node, chown), *save
+        return tr("let the server's user write to the data folder:"), on_host(checkup, node, chown), *save
     if reason == "No such file or directory" and dedicated and unit:
         return (
-            "the data folder was removed while the server ran. Create it again, and restart the server "
-            "with its current data:",
+            tr(
+                "the data folder was removed while the server ran. Create it again, and restart the server "
+                "with its current data:"
+            ),
             *_restart_with_data_commands(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
         )
     if reason in ("Permission denied", "No such file or directory"):
@@ -168,21 +185,30 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         return _new_folder_fix(checkup, node, removed, owner)
     if reason == "Read-only file system" and unit:
         return (
-            f"systemd forbids {unit} to write to {folder} (ProtectSystem). Allow it, and restart with the current data:",
+            tr(
+                "systemd forbids {unit} to write to {folder} (ProtectSystem). Allow it, and restart with the current data:",
+                unit=unit,
+                folder=folder,
+            ),
             *_restart_with_data_commands(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
-        advice = "a folder has the same name as the snapshot file. Move the folder away:"
+        advice = tr("a folder has the same name as the snapshot file. Move the folder away:")
         file = _snapshot_path(node, folder)
         command = f"mv {file} {file}.old"
     elif reason.startswith("terminated by signal"):
-        advice = "the saving process was killed, usually by the kernel when memory ran out. Free some memory:"
+        advice = tr(
+            "the saving process was killed, usually by the kernel when memory ran out. Free some memory:"
+        )
         command = "free -m; ps -eo rss,args --sort=-rss | head"
     elif reason == "Cannot allocate memory":
-        advice = "allow the fork that a snapshot needs:"
+        advice = tr("allow the fork that a snapshot needs:")
         command = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
     elif reason == "No space left on device":
-        advice = f"make room in {folder}. This deletes the leftovers of interrupted saves and lists the largest files:"
+        advice = tr(
+            "make room in {folder}. This deletes the leftovers of interrupted saves and lists the largest files:",
+            folder=folder,
+        )
         command = f'find {path} -name "temp-*.rdb" -mmin +60 -delete; du -xah {path} | sort -h | tail'
     else:
         return _unknown_reason_fix(checkup, node, folder, save)
@@ -190,19 +216,26 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
 
 
 def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: tuple[Command, ...]) -> Fix:
-    log = node.setting("logfile") or "the server's log"
+    log = node.setting("logfile") or tr("the server's log")
     accept_writes = (
-        f"{log} shows the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
-        "(vm.overcommit_memory). Until it is fixed, you can accept writes without saving them:",
+        tr(
+            "{log} shows the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
+            "(vm.overcommit_memory). Until it is fixed, you can accept writes without saving them:",
+            log=log,
+            folder=folder,
+        ),
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
     )
     if node.info.get("aof_last_write_status") != "err":
-        return *accept_writes, "when it is fixed:", *save
+        return *accept_writes, tr("when it is fixed:"), *save
     no_aof = set_now(checkup, node, "appendonly", "no")
     return (
         *accept_writes,
         no_aof,
-        f"when it is fixed: {'redkeep apply' if checkup.spec else 'CONFIG SET appendonly yes'}",
+        tr(
+            "when it is fixed: {command}",
+            command="redkeep apply" if checkup.spec else "CONFIG SET appendonly yes",
+        ),
     )
 
 
@@ -219,14 +252,20 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
     create, chown = f'mkdir -p {path} && [ -z "$(ls -A {path})" ]', f"chown {owner} {path} {file}"
     save_copy = on_host(checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && {chown}")
     return (
-        "the data folder was removed while the server ran, and a new folder needs a restart"
+        tr("the data folder was removed while the server ran, and a new folder needs a restart")
         if removed
-        else "the server cannot use its data folder. Give it a folder of its own",
-        "accept writes again, and save a copy:",
+        else tr("the server cannot use its data folder. Give it a folder of its own"),
+        tr("accept writes again, and save a copy:"),
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
         save_copy,
         *snapshot_caveat(node),
-        (f"write {' and '.join(change)} into its configuration file, " if change else "")
-        + "then restart the server without saving (SHUTDOWN NOSAVE). It loads this copy, so later writes are lost"
-        + (". Afterwards: CONFIG SET appendonly yes, and the same in the file" if append_only else ""),
+        (
+            tr("write {lines} into its configuration file, ", lines=joined(" " + tr("and") + " ", change))
+            if change
+            else ""
+        )
+        + tr(
+            "then restart the server without saving (SHUTDOWN NOSAVE). It loads this copy, so later writes are lost"
+        )
+        + (tr(". Afterwards: CONFIG SET appendonly yes, and the same in the file") if append_only else ""),
     )

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.planning.placing.placement import majority
@@ -25,42 +26,55 @@ def colocated_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str], list[list[Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
         shard = checkup.shard_of(primary)
-        for scope in ("host", "zone"):
+        for scope in (tr("host"), tr("zone")):
             places = {_host_or_zone(checkup, node, scope) for node in shard}
             if len(shard) > 1 and len(places) == 1 and "" not in places:
                 groups[scope, places.pop()].append(shard)
                 break
     for (scope, place), shards in groups.items():
-        parts = [f"{primary} and its replica {listed(replicas)}" for primary, *replicas in shards]
+        parts = [
+            tr("{primary} and its replica {replicas}", primary=primary, replicas=listed(replicas))
+            for primary, *replicas in shards
+        ]
         yield FindingDraft(
             listed(shard[0] for shard in shards),
-            f"on {scope} {place}: {listed(parts, between='; ')}",
+            tr("on {scope} {place}: {parts}", scope=scope, place=place, parts=listed(parts, between="; ")),
             _colocation_fix(checkup, scope, shards[0][0]),
             severity="error" if scope == "host" else "warning",
-            why=f"The replica helps if the process crashes, but not if the {scope} is lost: then all copies are lost.",
+            why=tr(
+                "The replica helps if the process crashes, but not if the {scope} is lost: then all copies are lost.",
+                scope=scope,
+            ),
         )
 
 
 def _colocation_fix(checkup: Checkup, scope: str, primary: Node) -> Fix:
     if checkup.spec is not None:
         if scope == "zone":
-            return "add a host in another zone to the deployment file, then run redkeep apply"
-        return "add a host to the deployment file, then run redkeep apply"
+            return tr("add a host in another zone to the deployment file, then run redkeep apply")
+        return tr("add a host to the deployment file, then run redkeep apply")
     if primary.cluster:
-        advice = f"add a new replica in another {scope}, and only then remove the old replica:"
+        advice = tr(
+            "add a new replica in another {scope}, and only then remove the old replica:", scope=scope
+        )
         return advice, explain_command("no-replica")
     host, port = primary.address
-    return f"start a replica in another {scope} (REPLICAOF {host} {port}, CONFIG REWRITE), then remove the old replica"
+    return tr(
+        "start a replica in another {scope} (REPLICAOF {host} {port}, CONFIG REWRITE), then remove the old replica",
+        scope=scope,
+        host=host,
+        port=port,
+    )
 
 
 @rule("host-majority", "warning", needs=("cluster",))
 def host_majority(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _majority_in(checkup, "host")
+    yield from _majority_in(checkup, tr("host"))
 
 
 @rule("zone-majority", "warning", needs=("cluster",))
 def zone_majority(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _majority_in(checkup, "zone")
+    yield from _majority_in(checkup, tr("zone"))
 
 
 def _majority_in(checkup: Checkup, scope: str) -> Iterator[FindingDraft]:
@@ -74,17 +88,37 @@ def _majority_in(checkup: Checkup, scope: str) -> Iterator[FindingDraft]:
             continue
         replicas = [node for primary in primaries for node, _ in checkup.replicas_of(primary)]
         fix: Fix = (
-            f"spread primaries over three {scope}s: add a {scope} with replicas, and promote them there "
-            "(CLUSTER FAILOVER)"
+            tr(
+                "spread primaries over three hosts: add a host with replicas, and promote them there "
+                "(CLUSTER FAILOVER)"
+            )
+            if scope == "host"
+            else tr(
+                "spread primaries over three zones: add a zone with replicas, and promote them there "
+                "(CLUSTER FAILOVER)"
+            )
         )
         if checkup.spec:
-            fix = f"use at least three {scope}s in the deployment file, then run redkeep apply"
+            fix = (
+                tr("use at least three hosts in the deployment file, then run redkeep apply")
+                if scope == "host"
+                else tr("use at least three zones in the deployment file, then run redkeep apply")
+            )
         if elsewhere := [node for node in replicas if _host_or_zone(checkup, node, scope) not in ("", place)]:
-            advice = f"promote replicas elsewhere, one at a time, until no {scope} has half of the primaries:"
+            advice = tr(
+                "promote replicas elsewhere, one at a time, until no {scope} has half of the primaries:",
+                scope=scope,
+            )
             switchover = Command(f"redkeep switchover --to {elsewhere[0]}")
             fix = advice, switchover if checkup.spec else cli(checkup, elsewhere[0], "CLUSTER", "FAILOVER")
-        evidence = (
-            f"{len(primaries)} of {len(voters)} primaries are in this {scope}: {listed(primaries)}; if it fails, "
-            f"{left} remain, but a failover needs the votes of {needed} (CLUSTER NODES)"
+        evidence = tr(
+            "{count} of {voters} primaries are in this {scope}: {primaries}; if it fails, "
+            "{left} remain, but a failover needs the votes of {needed} (CLUSTER NODES)",
+            count=len(primaries),
+            voters=len(voters),
+            scope=scope,
+            primaries=listed(primaries),
+            left=left,
+            needed=needed,
         )
-        yield FindingDraft(f"{scope} {place}", evidence, fix)
+        yield FindingDraft(scope + f" {place}", evidence, fix)

@@ -13,6 +13,7 @@ from redkeep.doctor.rulehelpers.commands import cli, on_host
 from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.planning.placing.placement import majority
@@ -44,8 +45,14 @@ def _wrong_quorums(
     for (quorum, count), members in groups.items():
         yield FindingDraft(
             listed(group.name for group, _ in members),
-            f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
-            f"Sentinels, and a majority is {majority(count)}",
+            tr(
+                "quorum {quorum} at {sentinels} (SENTINEL MASTER); there are {count} "
+                "Sentinels, and a majority is {majority}",
+                quorum=quorum,
+                sentinels=listed(n for _, nodes in members for n in nodes),
+                count=count,
+                majority=majority(count),
+            ),
             [line for group, nodes in members for line in quorum_fix(checkup, group, nodes)],
             repairs=[partial(set_quorum, rule_id, group, nodes) for group, nodes in members],
         )
@@ -57,28 +64,52 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, entry in checkup.monitored:
         up, voters, needed = votes(entry)
         if up < needed:
-            missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
-            evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
+            missing = (
+                tr("; seen as down: {down}", down=listed(down)) if (down := entry.down_sentinels) else ""
+            )
+            evidence = tr(
+                "{up} of {voters} Sentinels are up, quorum {quorum}, majority {majority}{missing}",
+                up=up,
+                voters=voters,
+                quorum=entry.quorum,
+                majority=majority(voters),
+                missing=missing,
+            )
             groups[entry.name, evidence].append(node)
     if clones := _sentinels_with_same_id(checkup):
         commands = [line for node in clones[1:] for line in _new_id_fix(checkup, node)]
         yield FindingDraft(
             listed(clones),
-            "these Sentinels have the same ID (SENTINEL MYID): sentinel.conf was copied with its sentinel myid line",
-            ("give all but one Sentinel a new ID:", *commands),
+            tr(
+                "these Sentinels have the same ID (SENTINEL MYID): sentinel.conf was copied with its sentinel myid line"
+            ),
+            (tr("give all but one Sentinel a new ID:"), *commands),
             about=clones,
-            why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
+            why=tr(
+                "Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen."
+            ),
         )
     for (name, evidence), nodes in groups.items():
         if {n.name for n in nodes} <= {n.name for n in clones}:
             continue
         by_hand = (
-            "start the missing Sentinels and open the Sentinel port between the hosts. Replace any that is lost forever, "
-            "using the same sentinel monitor line. Then check whether a failover is possible:",
+            tr(
+                "start the missing Sentinels and open the Sentinel port between the hosts. Replace any "
+                "that is lost forever, using the same sentinel monitor line. Then check whether a failover is possible:"
+            ),
             cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
         )
         fix = SENTINELS_BY_APPLY if checkup.spec else by_hand
-        yield FindingDraft(name, f"according to {listed(nodes)}: {evidence} (SENTINEL SENTINELS {name})", fix)
+        yield FindingDraft(
+            name,
+            tr(
+                "according to {nodes}: {evidence} (SENTINEL SENTINELS {name})",
+                nodes=listed(nodes),
+                evidence=evidence,
+                name=name,
+            ),
+            fix,
+        )
 
 
 def _sentinels_with_same_id(checkup: Checkup) -> list[Node]:
@@ -105,5 +136,5 @@ def _new_id_fix(checkup: Checkup, node: Node) -> tuple[str, ...]:
     return (
         cli(checkup, node, "SHUTDOWN"),
         on_host(checkup, node, f"sleep 1; {remove}"),
-        f"then start the Sentinel at {node} again",
+        tr("then start the Sentinel at {node} again", node=node),
     )

@@ -8,6 +8,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import explain_command, set_and_save
 from redkeep.doctor.rulehelpers.droppedclients import dropped_clients
 from redkeep.doctor.rulehelpers.risingerrors import rising_evidence
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.sizes import duration
@@ -26,13 +27,16 @@ _RECENT_S, _NOW_S = 900, 60
 
 #: Error that the state of a server causes -> that state, and the rule whose page has the fix.
 _STATES = {
-    "OOM": ("The memory in use is above maxmemory, at least for moments.", "memory-full"),
-    "MISCONF": ("The server cannot save its data.", "persistence-failing"),
-    "NOREPLICAS": ("Fewer replicas are in sync than min-replicas-to-write requires.", "server-refuses"),
-    "BUSY": ("Scripts run for so long that the server refuses other clients meanwhile.", "server-refuses"),
-    "LOADING": ("The server loads data again and again.", "resync-loop"),
-    "MASTERDOWN": ("The replica loses its primary.", "replication-broken"),
-    "CLUSTERDOWN": ("Hash slots have no working primary, at least for moments.", "slots-uncovered"),
+    "OOM": (tr("The memory in use is above maxmemory, at least for moments."), "memory-full"),
+    "MISCONF": (tr("The server cannot save its data."), "persistence-failing"),
+    "NOREPLICAS": (tr("Fewer replicas are in sync than min-replicas-to-write requires."), "server-refuses"),
+    "BUSY": (
+        tr("Scripts run for so long that the server refuses other clients meanwhile."),
+        "server-refuses",
+    ),
+    "LOADING": (tr("The server loads data again and again."), "resync-loop"),
+    "MASTERDOWN": (tr("The replica loses its primary."), "replication-broken"),
+    "CLUSTERDOWN": (tr("Hash slots have no working primary, at least for moments."), "slots-uncovered"),
 }
 
 
@@ -42,8 +46,8 @@ def requests_refused(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         for code, (why, page) in _STATES.items():
             if count := rising(node, code):
-                evidence = f"Error {rising_evidence(node, code, count)}"
-                fix = "the causes of this error, and their fixes:", explain_command(page)
+                evidence = tr("Error {evidence}", evidence=rising_evidence(node, code, count))
+                fix = tr("the causes of this error, and their fixes:"), explain_command(page)
                 yield FindingDraft(node.name, evidence, fix, why)
         if node.usage and (count := int(node.usage.rise("rejected_connections"))):
             yield _rejected_connections(checkup, node, count, node.usage.seconds)
@@ -54,44 +58,52 @@ def _rejected_connections(checkup: Checkup, node: Node, count: int, seconds: flo
         node.info.get("connected_clients"),
         node.info.get("maxclients") or node.setting("maxclients"),
     )
-    evidence = (
-        f"{count} connections were rejected in {duration(round(seconds, 1))}; {clients} clients are connected, and "
-        f"maxclients is {limit or 'not known'} (rejected_connections of INFO stats)"
+    evidence = tr(
+        "{count} connections were rejected in {duration}; {clients} clients are connected, and "
+        "maxclients is {limit} (rejected_connections of INFO stats)",
+        count=count,
+        duration=duration(round(seconds, 1)),
+        clients=clients,
+        limit=limit or tr("not known"),
     )
     visit, far_from_limit = checkup.visit(node), number(limit) - number(clients) > 1000
     if node.setting("protected-mode") == "yes" and visit and visit.login == "none" and far_from_limit:
-        why = "Without a password, protected mode rejects all clients on other hosts (DENIED)."
-        return FindingDraft(node.name, evidence, ("set a password:", explain_command("no-password")), why)
-    fix = "use smaller connection pools, close unused connections, or raise maxclients:"
-    why = "Applications get: ERR max number of clients reached."
+        why = tr("Without a password, protected mode rejects all clients on other hosts (DENIED).")
+        return FindingDraft(node.name, evidence, (tr("set a password:"), explain_command("no-password")), why)
+    fix = tr("use smaller connection pools, close unused connections, or raise maxclients:")
+    why = tr("Applications get: ERR max number of clients reached.")
     return FindingDraft(node.name, evidence, (fix, explain_command("maxclients-reached")), why)
 
 
 #: Error that an application causes -> the fix, and what the error means.
 _MISTAKES = {
     "CROSSSLOT": (
-        "give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name",
-        "In a Cluster, the keys of one command must be in one hash slot.",
+        tr("give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name"),
+        tr("In a Cluster, the keys of one command must be in one hash slot."),
     ),
     "WRONGTYPE": (
-        "find the two parts of the applications that use one key name for different types, and give each a prefix",
-        "A command is sent to a key of another type, and does nothing.",
+        tr(
+            "find the two parts of the applications that use one key name for different types, and give each a prefix"
+        ),
+        tr("A command is sent to a key of another type, and does nothing."),
     ),
     "NOAUTH": (
-        "give the password to that application",
-        "An application sends commands without logging in.",
+        tr("give the password to that application"),
+        tr("An application sends commands without logging in."),
     ),
     "NOPERM": (
-        "change the application, or give its user that permission",
-        "The user of an application may not run a command, or may not use a key.",
+        tr("change the application, or give its user that permission"),
+        tr("The user of an application may not run a command, or may not use a key."),
     ),
     "NOSCRIPT": (
-        "let the application send its script again (EVAL or SCRIPT LOAD) when it gets this error",
-        "A restart, a failover or SCRIPT FLUSH has removed the scripts, and the application does not load them again.",
+        tr("let the application send its script again (EVAL or SCRIPT LOAD) when it gets this error"),
+        tr(
+            "A restart, a failover or SCRIPT FLUSH has removed the scripts, and the application does not load them again."
+        ),
     ),
     "ERR": (
-        "the application's log has the text of the error. Correct that command",
-        "Commands have wrong arguments, or scripts fail.",
+        tr("the application's log has the text of the error. Correct that command"),
+        tr("Commands have wrong arguments, or scripts fail."),
     ),
 }
 
@@ -107,9 +119,14 @@ def application_errors(checkup: Checkup) -> Iterator[FindingDraft]:
         if 0 < (idle := number(node.setting("timeout"))) < _MIN_TIMEOUT_S:
             yield FindingDraft(
                 node.name,
-                f"timeout {idle}: connections are closed after {idle} s without a command (CONFIG GET)",
+                tr(
+                    "timeout {idle}: connections are closed after {idle} s without a command (CONFIG GET)",
+                    idle=idle,
+                ),
                 set_and_save(checkup, node, "timeout", "0"),
-                why="Applications keep connections open to use them again, and then get: connection closed by server.",
+                why=tr(
+                    "Applications keep connections open to use them again, and then get: connection closed by server."
+                ),
                 past=True,
             )
 
@@ -123,10 +140,16 @@ def _mistakes(node: Node) -> Iterator[FindingDraft]:
             evidence = rising_evidence(node, code, count) + (_denial(node) if code == "NOPERM" else "")
             yield FindingDraft(node.name, evidence, fix, why)
         elif code == "CROSSSLOT" and (count := node.error_count(code)) >= _MIN_ERRORS:
-            evidence = (
-                f"{code}: {count} commands were refused since the server started, none now (INFO errorstats)"
+            evidence = tr(
+                "{code}: {count} commands were refused since the server started, none now (INFO errorstats)",
+                code=code,
+                count=count,
             )
             yield FindingDraft(node.name, evidence, fix, why, "info", past=True)
+
+
+#: The reasons in ACL LOG.
+_DENIED_KINDS = {"key": tr("key"), "command": tr("command"), "channel": tr("channel")}
 
 
 def _denial(node: Node) -> str:
@@ -134,7 +157,13 @@ def _denial(node: Node) -> str:
     for entry in node.details.acl_log:
         is_theirs = entry.reason == "key" or entry.what in failing
         if is_theirs and entry.seconds_ago < _NOW_S and not entry.client.startswith(OWN_NAME):
-            return f". The user {entry.user} from {entry.host} may not use the {entry.reason} {entry.what} (ACL LOG)"
+            return tr(
+                ". The user {user} from {host} may not use the {kind} {name} (ACL LOG)",
+                user=entry.user,
+                host=entry.host,
+                kind=_DENIED_KINDS.get(entry.reason, entry.reason),
+                name=entry.what,
+            )
     return ""
 
 
@@ -145,20 +174,26 @@ def _unknown_commands(node: Node) -> Iterator[FindingDraft]:
     failing, others = failing_commands(usage)
     count = int(errors - sum(failing.values()) - others)
     if count >= _MIN_ERRORS + 4 * usage.rise("total_connections_received"):
-        evidence = f"ERR: {count} unknown commands were refused in {duration(round(usage.seconds, 1))} (INFO errorstats)"
-        fix = (
+        evidence = tr(
+            "ERR: {count} unknown commands were refused in {duration} (INFO errorstats)",
+            count=count,
+            duration=duration(round(usage.seconds, 1)),
+        )
+        fix = tr(
             "the application's log names the command. It needs a newer version or a module, or it is renamed"
         )
         yield FindingDraft(
-            node.name, evidence, fix, "An application sends a command that this server does not have."
+            node.name, evidence, fix, tr("An application sends a command that this server does not have.")
         )
 
 
 def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
     """Subtracts the redirects that redis-cli -c might have followed. Each costs one connection here and one elsewhere."""
     servers = [node for node, _ in checkup.servers]
-    fix = "switch the client library to Cluster mode (RedisCluster, ClusterClient)"
-    why = "An application uses a client without Cluster support, and gets this error for most of its keys."
+    fix = tr("switch the client library to Cluster mode (RedisCluster, ClusterClient)")
+    why = tr(
+        "An application uses a client without Cluster support, and gets this error for most of its keys."
+    )
     opened = [node.usage.rise("total_connections_received") if node.usage else 0 for node in servers]
     now = []
     for node, own in zip(servers, opened, strict=True):
@@ -168,7 +203,7 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
                 now.append((count, node))
     if now:
         count, worst = max(now, key=lambda pair: pair[0])
-        evidence = rising_evidence(worst, "MOVED", count, "commands were sent to the wrong server")
+        evidence = rising_evidence(worst, "MOVED", count, tr("commands were sent to the wrong server"))
         yield FindingDraft(listed(node for _, node in now), evidence, fix, why)
         return
     connections = [number(node.info.get("total_connections_received")) for node in servers]
@@ -178,9 +213,10 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
         if ignored >= max(_MIN_ERRORS, number(node.info.get("total_commands_processed")) * _MAX_MOVED_SHARE):
             moved[node.name] = node.error_count("MOVED")
     if moved:
-        evidence = (
-            f"MOVED: {sum(moved.values())} commands were sent to the wrong server since the servers started, few or "
-            "none now (INFO errorstats)"
+        evidence = tr(
+            "MOVED: {count} commands were sent to the wrong server since the servers started, few or "
+            "none now (INFO errorstats)",
+            count=sum(moved.values()),
         )
         yield FindingDraft(listed(moved), evidence, fix, why, "info", past=True)
 
@@ -190,19 +226,27 @@ def _wrong_passwords(node: Node) -> Iterator[FindingDraft]:
     now = int(node.usage.rise("errorstat_WRONGPASS")) if node.usage else 0
     if (count := sum(login.count for login in logins)) < _MIN_ERRORS and now < _MIN_RISE:
         return
-    why = "An application there has a wrong or an old password, or an attacker tries passwords."
+    why = tr("An application there has a wrong or an old password, or an attacker tries passwords.")
     if not logins:
-        evidence = f"WRONGPASS: {now} logins were refused during this check (INFO errorstats)"
-        yield FindingDraft(node.name, evidence, "ACL LOG shows the client. Give it the current password", why)
+        evidence = tr("WRONGPASS: {count} logins were refused during this check (INFO errorstats)", count=now)
+        yield FindingDraft(
+            node.name, evidence, tr("ACL LOG shows the client. Give it the current password"), why
+        )
         return
     last = min(logins, key=lambda login: login.seconds_ago)
-    fix = f"give the application at {last.host} the password of the user {last.user}"
+    fix = tr("give the application at {host} the password of the user {user}", host=last.host, user=last.user)
     if last.user in (REPLICATION, SENTINEL, GATE):
-        fix = f"find out what connects from {last.host}. Ignore this if that host was removed or repaired just now"
-        why = "A server or Sentinel there has an old password, or an attacker tries passwords."
-    evidence = (
-        f"WRONGPASS: {count} logins were refused, the last {duration(last.seconds_ago)} ago: user {last.user}, from "
-        f"{listed(login.host for login in logins)} (ACL LOG)"
+        fix = tr(
+            "find out what connects from {host}. Ignore this if that host was removed or repaired just now",
+            host=last.host,
+        )
+        why = tr("A server or Sentinel there has an old password, or an attacker tries passwords.")
+    evidence = tr(
+        "WRONGPASS: {count} logins were refused, the last {ago} ago: user {user}, from {hosts} (ACL LOG)",
+        count=count,
+        ago=duration(last.seconds_ago),
+        user=last.user,
+        hosts=listed(login.host for login in logins),
     )
     yield FindingDraft(
         node.name, evidence, fix, why, "info" if last.seconds_ago > _NOW_S else None, past=not now

@@ -13,6 +13,7 @@ from redkeep.doctor.rulehelpers.commands import cli, set_on_each
 from redkeep.doctor.rulehelpers.logins import replication_login_error
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import duration, human
@@ -29,19 +30,23 @@ def replication_broken(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     for problem, links in groups.items():
         seconds = [node.info.get("master_link_down_since_seconds", "") for node, _ in links]
-        since = ", ".join(dict.fromkeys(f"{s} s" for s in seconds if s not in ("", "-1")))
-        down_for = f", down for {since}" if since else ""
+        since = ", ".join(dict.fromkeys(tr("{count} s", count=s) for s in seconds if s not in ("", "-1")))
+        down_for = tr(", down for {since}", since=since) if since else ""
         yield FindingDraft(
             listed(node for node, _ in links),
-            f"master_link_status down{down_for} (INFO replication); {problem}",
+            tr(
+                "master_link_status down{down_for} (INFO replication); {problem}",
+                down_for=down_for,
+                problem=problem,
+            ),
             _WAIT_FOR_SYNC if problem == _SYNCING else _link_fix(checkup, *links[0]),
             about=[end for link in links for end in link],
         )
 
 
-_SYNCING = "a full sync is running"
+_SYNCING = tr("a full sync is running")
 
-_WAIT_FOR_SYNC = (
+_WAIT_FOR_SYNC = tr(
     "wait, and watch master_sync_left_bytes in INFO replication. If the sync keeps restarting, the primary's "
     "client-output-buffer-limit for replicas or repl-timeout is too small"
 )
@@ -62,16 +67,16 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
     elif primary and primary.live_view:
         visit, tls = checkup.visit(primary), node.setting("tls-replication")
         if visit and visit.tls and tls == "no":
-            state = "it accepts only TLS, but the replica has tls-replication no"
+            state = tr("it accepts only TLS, but the replica has tls-replication no")
         elif visit and not visit.tls and tls == "yes":
-            state = "it accepts no TLS, but the replica has tls-replication yes"
+            state = tr("it accepts no TLS, but the replica has tls-replication yes")
         else:
-            state = "it is up, but the link is down"
+            state = tr("it is up, but the link is down")
     elif (visit := checkup.visits.get(address)) and visit.outcome != "untried":
-        state = visit.detail or ("it answers this check" if visit.connects else visit.outcome)
+        state = visit.detail or (tr("it answers this check") if visit.connects else visit.outcome)
     else:
-        state = "this check did not try its address"
-    return f"its primary {address}: {state}"
+        state = tr("this check did not try its address")
+    return tr("its primary {address}: {state}", address=address, state=state)
 
 
 def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
@@ -85,22 +90,26 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
     ):
         return set_on_each(checkup, [node, primary], "tls-replication", "yes" if visit.tls else "no")
     if replication_login_error(checkup, node):
-        return "first fix the finding replication-auth; the replica then reconnects within a second"
+        return tr("first fix the finding replication-auth; the replica then reconnects within a second")
     if primary and primary.live_view:
-        return (
-            f"allow {node.host} to connect to {address}, and read the replica's log. If the sync keeps restarting, the "
-            "primary's client-output-buffer-limit for replicas is too small"
+        return tr(
+            "allow {host} to connect to {address}, and read the replica's log. If the sync keeps restarting, the "
+            "primary's client-output-buffer-limit for replicas is too small",
+            host=node.host,
+            address=address,
         )
-    return (
-        f"{start_advice(checkup, [address])}. If it runs, allow {node.host} to connect. "
-        "If it is gone for good, promote the replica with the highest master_repl_offset (INFO replication)"
+    return tr(
+        "{advice}. If it runs, allow {host} to connect. "
+        "If it is gone for good, promote the replica with the highest master_repl_offset (INFO replication)",
+        advice=start_advice(checkup, [address]),
+        host=node.host,
     )
 
 
 @rule("replication-not-persisted", "error", needs=("process",))
 def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[Node]] = defaultdict(list)
-    no_replicaof = "its file has no replicaof"
+    no_replicaof = tr("its file has no replicaof")
     for node, view in checkup.replicas:
         process = node.process
         if view.cluster or view.primary is None or process is None or process.settings is None:
@@ -109,19 +118,30 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         if written := (*node.file_values("slaveof"), *node.file_values("replicaof")):
             if written[-1].split() != [view.primary.host, str(view.primary.port)]:
-                groups[f"its file says replicaof {written[-1]}, but it follows {view.primary}"].append(node)
+                evidence = tr(
+                    "its file says replicaof {written}, but it follows {primary}",
+                    written=written[-1],
+                    primary=view.primary,
+                )
+                groups[evidence].append(node)
         elif process.config_file:
             groups[no_replicaof].append(node)
         elif not process.supervisor:  # a supervisor might start it with --replicaof
-            groups["it was started without a configuration file"].append(node)
+            groups[tr("it was started without a configuration file")].append(node)
     for evidence, nodes in groups.items():
         files = listed(n.process.config_file for n in nodes if n.process and n.process.config_file)
         yield FindingDraft(
             listed(nodes),
-            f"{evidence} ({files or 'INFO server: config_file'}), role slave (INFO replication)",
+            tr(
+                "{evidence} ({files}), role slave (INFO replication)",
+                evidence=evidence,
+                files=files or "INFO server: config_file",
+            ),
             [cli(checkup, node, "CONFIG", "REWRITE") for node in nodes]
             if files
-            else "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE",
+            else tr(
+                "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE"
+            ),
             repairs=[partial(save_replicaof, node) for node in nodes if evidence == no_replicaof],
         )
 
@@ -149,12 +169,21 @@ def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
             if line.lag <= max_lag and behind <= max(MAX_LAG_BYTES, _ALLOWED_LAG_S * rate):
                 continue
             # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
-            advice = "find the cause of the lag: the replica's CPU or disk, the network to the primary, or slow commands"
+            advice = tr(
+                "find the cause of the lag: the replica's CPU or disk, the network to the primary, or slow commands"
+            )
             fix = (f"{advice}:", cli(checkup, replica, "SLOWLOG", "GET", "10")) if replica else (advice,)
             yield FindingDraft(
                 str(replica or line.address),
-                f"{human(behind)} behind {primary.name}, last report {line.lag} s ago (INFO replication of "
-                f"{primary.name}: offset {line.offset} of {view.offset}, lag {line.lag})",
+                tr(
+                    "{behind} behind {primary}, last report {lag} s ago (INFO replication of "
+                    "{primary}: offset {offset} of {primary_offset}, lag {lag})",
+                    behind=human(behind),
+                    primary=primary.name,
+                    lag=line.lag,
+                    offset=line.offset,
+                    primary_offset=view.offset,
+                ),
                 fix,
             )
 
@@ -199,8 +228,13 @@ def backlog_too_small(checkup: Checkup) -> Iterator[FindingDraft]:
         nodes = [n for n in checkup.shard_of(primary) if number(n.setting("repl-backlog-size")) < wanted]
         yield FindingDraft(
             primary.name,
-            f"repl-backlog-size {human(backlog)} holds {backlog / rate:.0f} s: {human(int(rate))} are written each second "
-            "(INFO replication twice)",
+            tr(
+                "repl-backlog-size {backlog} holds {seconds:.0f} s: {rate} are written each second "
+                "(INFO replication twice)",
+                backlog=human(backlog),
+                seconds=backlog / rate,
+                rate=human(int(rate)),
+            ),
             _backlog_fix(checkup, nodes, wanted),
             severity="info" if backlog / rate >= _SHORT_BREAK_S else None,
             safe=True,
@@ -209,14 +243,19 @@ def backlog_too_small(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
     if checkup.spec is not None:
-        return (
-            f"write `repl-backlog-size: {wanted}` under the key `settings` in the deployment file, then run redkeep "
-            f"apply, for {listed(nodes)}"
+        return tr(
+            "write `repl-backlog-size: {wanted}` under the key `settings` in the deployment file, then run redkeep "
+            "apply, for {nodes}",
+            wanted=wanted,
+            nodes=listed(nodes),
         )
     if wanted > MAX_BACKLOG_BYTES:
-        return (
-            f"set repl-backlog-size {wanted} on {listed(nodes)}, if their hosts have {human(wanted)} of spare memory "
-            "per server beyond maxmemory"
+        return tr(
+            "set repl-backlog-size {wanted} on {nodes}, if their hosts have {size} of spare memory "
+            "per server beyond maxmemory",
+            wanted=wanted,
+            nodes=listed(nodes),
+            size=human(wanted),
         )
     return set_on_each(checkup, nodes, "repl-backlog-size", str(wanted))
 
@@ -230,15 +269,18 @@ def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     groups.pop("", None)
     for evidence, nodes in groups.items():
-        how_long = "until it is connected again"
+        how_long = tr("until it is connected again")
         if nodes[0].cluster and (seconds := detection_seconds(checkup, nodes[0])):
-            how_long = f"for up to {duration(seconds)} (cluster-node-timeout)"
+            how_long = tr("for up to {duration} (cluster-node-timeout)", duration=duration(seconds))
         yield FindingDraft(
             listed(nodes),
             evidence,
-            (*_safety_fix(checkup, nodes), "to protect a single write, send WAIT 1 100 after it"),
-            why="Replicas get a write some milliseconds after it was confirmed. If the primary fails in between, the write "
-            f"is lost. A primary that cannot reach the other nodes confirms writes {how_long}. These writes are lost.",
+            (*_safety_fix(checkup, nodes), tr("to protect a single write, send WAIT 1 100 after it")),
+            why=tr(
+                "Replicas get a write some milliseconds after it was confirmed. If the primary fails in between, the write "
+                "is lost. A primary that cannot reach the other nodes confirms writes {how_long}. These writes are lost.",
+                how_long=how_long,
+            ),
         )
 
 
@@ -256,18 +298,22 @@ def _evidence_of_unsafe_writes(node: Node) -> str:
 def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
     if any(len(checkup.replicas_of(primary)) < 2 for primary in primaries):
         return [
-            "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever the replica restarts, "
-            "and after a failover until the old primary is back. With two replicas, that setting is safe"
+            tr(
+                "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever the replica restarts, "
+                "and after a failover until the old primary is back. With two replicas, that setting is safe"
+            )
         ]
     if checkup.spec:
         return [
-            "to refuse writes while all replicas are down, set `settings: {min-replicas-to-write: 1}` in the "
-            "deployment file"
+            tr(
+                "to refuse writes while all replicas are down, set `settings: {min-replicas-to-write: 1}` in the "
+                "deployment file"
+            )
         ]
     servers = [node for primary in primaries for node in checkup.shard_of(primary)]
     no_max_lag = [n for n in servers if n.setting("min-replicas-max-lag") == "0"]
     return (
-        "to refuse writes while all replicas are down:",
+        tr("to refuse writes while all replicas are down:"),
         *set_on_each(checkup, no_max_lag, "min-replicas-max-lag", "10"),
         *set_on_each(checkup, servers, "min-replicas-to-write", "1"),
     )

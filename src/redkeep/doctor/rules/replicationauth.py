@@ -33,6 +33,7 @@ from redkeep.doctor.rulehelpers.logins import (
 from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import NodeView
@@ -52,12 +53,17 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
                 break
     for (login_text, reason), pairs in groups.items():
         primaries = [primary for primary, _ in pairs]
-        refused_by = f"{listed(successor for _, successor in pairs)}, the next primary"
+        refused_by = tr("{nodes}, the next primary", nodes=listed(successor for _, successor in pairs))
         if all(successor is primary for primary, successor in pairs):
-            refused_by = "its replicas could not be asked, but the server itself would refuse this login"
+            refused_by = tr("its replicas could not be asked, but the server itself would refuse this login")
         yield FindingDraft(
             listed(primaries),
-            f"{login_text} (CONFIG GET masterauth); {refused_by}: {reason}",
+            tr(
+                "{login} (CONFIG GET masterauth); {refused_by}: {reason}",
+                login=login_text,
+                refused_by=refused_by,
+                reason=reason,
+            ),
             _login_fix(checkup, primaries, reason),
             repairs=[partial(repair_primary_login, primary) for primary in primaries],
         )
@@ -68,21 +74,21 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
         return RESTORE_BY_APPLY
     if PASSWORD_REFUSED in reason:
         return (
-            "the password was changed on the primary. Put its new password in place of PASSWORD:",
+            tr("the password was changed on the primary. Put its new password in place of PASSWORD:"),
             *set_on_each(checkup, nodes, "masterauth", "PASSWORD"),
         )
     if "AUTH is an error" in reason:
         if any(why_login_refused(other, ReplicaLogin("", "")) for other, _ in checkup.servers):
-            return "give every server the same requirepass: some have one, and some have none"
+            return tr("give every server the same requirepass: some have one, and some have none")
         return set_on_each(checkup, nodes, "masterauth", "")
     if "has no user" in reason or "switched off" in reason or "may not use" in reason:
         return (
-            "on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):",
+            tr("on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):"),
             "ACL SETUSER USER on >PASSWORD +psync +replconf +ping",
         )
     if any(not n.setting("port") for n in nodes):  # no port: CONFIG GET was refused
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
-    fix = ["give the server the login that this check used (the password is read from REDISCLI_AUTH):"]
+    fix = [tr("give the server the login that this check used (the password is read from REDISCLI_AUTH):")]
     for node in nodes:
         # The password in REDISCLI_AUTH is valid only for the user that this check logged in as.
         login, user = replication_login(node), login_user_name(checkup, node) or "default"
@@ -102,10 +108,20 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     for (login_text, reason, link_up), pairs in groups.items():
         nodes = [node for node, _ in pairs]
-        state = "the current link still works, but a reconnect would fail" if link_up else "the link is down"
+        state = (
+            tr("the current link still works, but a reconnect would fail")
+            if link_up
+            else tr("the link is down")
+        )
         yield FindingDraft(
             listed(nodes),
-            f"{login_text} (CONFIG GET masterauth); its primary {listed(p for _, p in pairs)}: {reason}; {state}",
+            tr(
+                "{login} (CONFIG GET masterauth); its primary {primaries}: {reason}; {state}",
+                login=login_text,
+                primaries=listed(p for _, p in pairs),
+                reason=reason,
+                state=state,
+            ),
             _login_fix(checkup, nodes, reason),
             about=nodes,
             repairs=[partial(repair_replica_login, node, primary) for node, primary in pairs],
@@ -118,8 +134,11 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
             reported += shard
             yield FindingDraft(
                 primary.name,
-                "its password was changed, but not on its replicas: it has no connected replica (INFO replication), and "
-                f"{listed(replicas)} refused the primary's password (WRONGPASS)",
+                tr(
+                    "its password was changed, but not on its replicas: it has no connected replica (INFO replication), and "
+                    "{replicas} refused the primary's password (WRONGPASS)",
+                    replicas=listed(replicas),
+                ),
                 _copy_password_fix(checkup, primary, replicas),
                 about=shard,
                 repairs=[partial(repair_sentinel_login, r) for r in refusals if r.server in shard],
@@ -152,11 +171,11 @@ def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView)
 
 def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
     """Returns commands that give the primary's new password to its replicas and Sentinels."""
-    login, set_old = replication_login(primary), "first put the old password into the shell variable OLD"
+    login, set_old = replication_login(primary), tr("first put the old password into the shell variable OLD")
     if login and login.password not in ("", primary.setting("requirepass")):
         set_old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
     fix = [
-        "give the replicas the new password too. Applications that read from replicas will need it:",
+        tr("give the replicas the new password too. Applications that read from replicas will need it:"),
         set_old,
     ]
     for node in replicas:
@@ -179,13 +198,23 @@ def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]
     sentinels, name, server = [r.sentinel for r in refusals], refusals[0].name, refusals[0].server
     return FindingDraft(
         listed(sentinels),
-        f"these Sentinels cannot log in to {listed(r.server for r in refusals)}: no valid reply for "
-        f"{max(r.last_ok_ms for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",
-        f"{server} refuses the password of this check too. Repeat the check with its new password"
+        tr(
+            "these Sentinels cannot log in to {servers}: no valid reply for "
+            "{seconds} s (last-ok-ping-reply of SENTINEL MASTER {name})",
+            servers=listed(r.server for r in refusals),
+            seconds=max(r.last_ok_ms for r in refusals) // 1000,
+            name=name,
+        ),
+        tr(
+            "{server} refuses the password of this check too. Repeat the check with its new password",
+            server=server,
+        )
         if refuses_password(checkup, server) and not checkup.spec
         else sentinel_password_fix(checkup, sentinels, name, server),
-        why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
-        "are missing when a failover is needed.",
+        why=tr(
+            "Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
+            "are missing when a failover is needed."
+        ),
         about=sentinels,
         repairs=[partial(repair_sentinel_login, r) for r in refusals],
     )

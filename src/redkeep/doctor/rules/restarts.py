@@ -12,6 +12,7 @@ from redkeep.doctor.rulehelpers.startadvice import start_risks_data
 from redkeep.doctor.rulehelpers.startfailures import for_managed_server, start_failure
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_finding
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.process import ProcessFacts
@@ -45,9 +46,11 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Finding
         if (restarter := _describe_early_restart(node.process, detection_seconds(checkup, node)))
     )
     for (save, restarter, gate), nodes in groups.items():
-        evidence = f"appendonly no, save {save} (CONFIG GET); {restarter}"
-        accepted = f"Redkeep's gate ({gate}) checks the other nodes before each start" if gate else ""
-        fix = "nothing to do" if gate else _restart_fix(checkup, nodes)
+        evidence = tr("appendonly no, save {save} (CONFIG GET); {restarter}", save=save, restarter=restarter)
+        accepted = (
+            tr("Redkeep's gate ({gate}) checks the other nodes before each start", gate=gate) if gate else ""
+        )
+        fix = tr("nothing to do") if gate else _restart_fix(checkup, nodes)
         yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 
 
@@ -59,21 +62,36 @@ def _describe_early_restart(process: ProcessFacts, detection_s: float | None) ->
     delay = process.restart_seconds
     if delay is not None and detection_s is not None and delay > detection_s + _ELECTION_S:
         return ""
-    after = "" if delay is None else f", after {duration(delay)}"
-    policy = f" (Restart={process.restart}{after})" if process.restart else ""
+    after = "" if delay is None else tr(", after {delay}", delay=duration(delay))
+    policy = (
+        tr(" (Restart={restart}{after})", restart=process.restart, after=after) if process.restart else ""
+    )
     if detection_s is None:
-        return f"{process.supervisor} restarts it{policy}, and no replica is promoted automatically"
-    return f"{process.supervisor} restarts it{policy}, and a failover begins after {duration(detection_s)}"
+        return tr(
+            "{supervisor} restarts it{policy}, and no replica is promoted automatically",
+            supervisor=process.supervisor,
+            policy=policy,
+        )
+    return tr(
+        "{supervisor} restarts it{policy}, and a failover begins after {detection}",
+        supervisor=process.supervisor,
+        policy=policy,
+        detection=duration(detection_s),
+    )
 
 
 def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
-    delay_advice = (
+    delay_advice = tr(
         "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
     )
     if checkup.spec is not None:
-        return "set `persistence: aof` in the deployment file, then run redkeep apply"
+        return tr("set `persistence: aof` in the deployment file, then run redkeep apply")
     if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
-        return f"{delay_advice}. Or set appendonly yes when there is space on the disk of {listed(full)}"
+        return tr(
+            "{advice}. Or set appendonly yes when there is space on the disk of {nodes}",
+            advice=delay_advice,
+            nodes=listed(full),
+        )
     # run CONFIG REWRITE only after the AOF is complete; otherwise a restart could find no data
     aof_done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
     commands = [
@@ -82,7 +100,7 @@ def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
         f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
         for node in nodes
     ]
-    return *map(Command, commands), f"or {delay_advice}"
+    return *map(Command, commands), tr("or {advice}", advice=delay_advice)
 
 
 @rule("not-supervised", "warning", needs=("process", "restart"))
@@ -93,27 +111,34 @@ def not_supervised(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         process, accepted = node.process, ""
         if not process.supervisor:
-            evidence = "it belongs to no unit, container or supervisor (/proc/PID/cgroup)"
+            evidence = tr("it belongs to no unit, container or supervisor (/proc/PID/cgroup)")
         elif process.restart == "no":
-            evidence = f"{process.supervisor} has Restart=no (systemctl show)"
+            evidence = tr("{supervisor} has Restart=no (systemctl show)", supervisor=process.supervisor)
         elif process.starts_at_boot is False:
-            evidence = f"{process.supervisor} is not enabled (systemctl is-enabled)"
+            evidence = tr("{supervisor} is not enabled (systemctl is-enabled)", supervisor=process.supervisor)
         elif process.supervisor == "bin/supervise":
-            evidence = "bin/supervise restarts it after a crash, but nothing starts it after a reboot"
+            evidence = tr("bin/supervise restarts it after a crash, but nothing starts it after a reboot")
             facts = checkup.facts_of(node)
-            accepted = "the host has no usable systemd" if facts and not facts.systemd else ""
+            accepted = tr("the host has no usable systemd") if facts and not facts.systemd else ""
         else:
             continue
-        delay_advice = (
+        delay_advice = tr(
             "with RestartSec= longer than a failover, so that an old primary does not return too early"
         )
-        fix = f"create a systemd unit: Restart=always, {delay_advice}. Then run: systemctl enable --now UNIT"
+        fix = tr(
+            "create a systemd unit: Restart=always, {delay}. Then run: systemctl enable --now UNIT",
+            delay=delay_advice,
+        )
         if accepted:
-            fix = "run redkeep apply on a host with systemd"
+            fix = tr("run redkeep apply on a host with systemd")
         elif checkup.spec:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
-            fix = f"systemctl edit {unit}: [Service] Restart=always, {delay_advice}. Then run: systemctl enable {unit}"
+            fix = tr(
+                "systemctl edit {unit}: [Service] Restart=always, {delay}. Then run: systemctl enable {unit}",
+                unit=unit,
+                delay=delay_advice,
+            )
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
         yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
@@ -140,9 +165,13 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
         if start_risks_data(checkup, [node.address]):
             first_step = down_finding(checkup, node.name, node.name, [node]).fix
             # a sentence, not commands, so that pasting the fix does not start the server too early
-            later = f"after that, {failure.advice} {'; '.join(lines)}"
+            later = tr("after that, {advice} {commands}", advice=failure.advice, commands="; ".join(lines))
             fix = (first_step, later) if isinstance(first_step, str) else (*first_step, later)
-        unit = f"container {node.log.unit}" if node.log.container else node.log.unit
-        status = f"{state.get('ActiveState', 'not active')} ({state.get('SubState', '?')})"
-        subject = f"{unit} is {status}" if node.log.unit else "it does not start. Its log says"
+        unit = tr("container {name}", name=node.log.unit) if node.log.container else node.log.unit
+        status = state.get("ActiveState", tr("not active")) + f" ({state.get('SubState', '?')})"
+        subject = (
+            tr("{unit} is {status}", unit=unit, status=status)
+            if node.log.unit
+            else tr("it does not start. Its log says")
+        )
         yield FindingDraft(node.name, f"{subject}: {failure.log_line}", fix)

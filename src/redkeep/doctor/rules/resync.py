@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
 from redkeep.doctor.rules.replication import MAX_BACKLOG_BYTES
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Engine, oldest_that_reads
 from redkeep.model.finding import by_key, listed
@@ -25,22 +26,32 @@ def cannot_load(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     for (engine, newer), nodes in groups.items():
         if not engine.loads_from(newer):
-            evidence = (
-                f"{engine.name} cannot load the data of its primary, {newer.name}: the file format is newer"
+            evidence = tr(
+                "{engine} cannot load the data of its primary, {newer}: the file format is newer",
+                engine=engine.name,
+                newer=newer.name,
             )
             fix = _upgrade_fix(checkup, nodes, engine, newer)
-            yield FindingDraft(listed(nodes), f"{evidence} (INFO server)", fix, about=nodes)
+            yield FindingDraft(
+                listed(nodes), tr("{evidence} (INFO server)", evidence=evidence), fix, about=nodes
+            )
 
 
 def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Engine) -> Fix:
     oldest = oldest_that_reads(engine.flavor, newer.rdb_version) if engine.flavor == newer.flavor else None
-    wanted = f"{engine.flavor.capitalize()} {oldest} or newer" if oldest else newer.name
-    where = "on its host, and start it with the same configuration file"
+    wanted = (
+        tr("{flavor} {oldest} or newer", flavor=engine.flavor.capitalize(), oldest=oldest)
+        if oldest
+        else newer.name
+    )
+    install = tr(
+        "then install {engine} on its host, and start it with the same configuration file", engine=wanted
+    )
     if checkup.spec:
-        where = "in the deployment file, then run redkeep apply"
+        install = tr("then install {engine} in the deployment file, then run redkeep apply", engine=wanted)
     setting = ("cluster-replica-no-failover", "yes") if nodes[0].cluster else ("replica-priority", "0")
     commands = [set_now(checkup, node, *setting) for node in nodes]
-    return "first prevent the promotion of the empty replica:", *commands, f"then install {wanted} {where}"
+    return tr("first prevent the promotion of the empty replica:"), *commands, install
 
 
 #: Log lines of the primary or replica that show how a full sync ended (replication.c, networking.c).
@@ -74,21 +85,33 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
         if disk_errors := [(n, error) for n, error in errors if error.re is _DISK_ERROR and n is not primary]:
             node, error = disk_errors[0]
             fix: Fix = (
-                f"{node.setting('dir') or '/'} on {node.host} must be writable and have free space (df -h), and "
-                f"{node.setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. "
-                "Until that is fixed, sync without the disk:",
+                tr(
+                    "{folder} on {host} must be writable and have free space (df -h), and "
+                    "{file} in it must not be a folder or a mount point. "
+                    "Until that is fixed, sync without the disk:",
+                    folder=node.setting("dir") or "/",
+                    host=node.host,
+                    file=node.setting("dbfilename") or "dump.rdb",
+                ),
                 set_now(checkup, node, "repl-diskless-load", "swapdb"),
             )
             yield FindingDraft(
-                node.name, f"it cannot write the copy to its disk: {error[0]} (its log)", fix, about=nodes
+                node.name,
+                tr("it cannot write the copy to its disk: {error} (its log)", error=error[0]),
+                fix,
+                about=nodes,
             )
         elif any(error.re is _TIMED_OUT for _, error in errors):
             seconds = max(number(n.setting("repl-timeout"), 60) for n in nodes)
             fix = set_on_each(checkup, nodes, "repl-timeout", str(max(seconds * 5, _SUGGESTED_TIMEOUT_S)))
             yield FindingDraft(
                 listed(waiting or [primary]),
-                f"full syncs are aborted after repl-timeout, {seconds} s (its log); {syncs} were started (sync_full)",
-                ("give the full sync more time:", *fix),
+                tr(
+                    "full syncs are aborted after repl-timeout, {seconds} s (its log); {syncs} were started (sync_full)",
+                    seconds=seconds,
+                    syncs=syncs,
+                ),
+                (tr("give the full sync more time:"), *fix),
                 about=nodes,
             )
         else:
@@ -112,14 +135,21 @@ def _repeated_syncs(
     index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
     limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
     lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
-    started = f"{syncs} full syncs were started (sync_full)"
+    started = tr("{syncs} full syncs were started (sync_full)", syncs=syncs)
     if error or (number(view.info.get("used_memory_peak")) >= lowest and disconnects != "0"):
-        evidence = f"{started}, and the last was aborted: client-output-buffer-limit is {human(limit)}"
+        evidence = tr(
+            "{started}, and the last was aborted: client-output-buffer-limit is {limit}",
+            started=started,
+            limit=human(limit),
+        )
         fix = _larger_buffers_fix(checkup, primary, view, limit)
     elif waiting:
-        evidence = f"{started}, and the link is still down. The primary's output buffer never reached its limit (INFO)"
+        evidence = tr(
+            "{started}, and the link is still down. The primary's output buffer never reached its limit (INFO)",
+            started=started,
+        )
         fix = (
-            "read the replica's log for the reason. If the cause is its disk, sync without the disk:",
+            tr("read the replica's log for the reason. If the cause is its disk, sync without the disk:"),
             *(set_now(checkup, node, "repl-diskless-load", "swapdb") for node in waiting),
         )
     else:
@@ -151,4 +181,4 @@ def _larger_buffers_fix(checkup: Checkup, primary: Node, view: NodeView, limit: 
     if backlog < rate * BACKLOG_S:
         backlog_mib = min(int(rate * BACKLOG_S * 2), MAX_BACKLOG_BYTES) // 1024**2 + 1
         lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{backlog_mib}mb")
-    return "raise the output buffer limit for replicas:", *lines
+    return tr("raise the output buffer limit for replicas:"), *lines

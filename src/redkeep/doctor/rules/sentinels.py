@@ -27,6 +27,7 @@ from redkeep.doctor.rulehelpers.sentinelgroups import (
     stale_peers,
 )
 from redkeep.doctor.rulehelpers.startadvice import start_advice
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import Address
@@ -39,20 +40,26 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
     for group in sentinel_groups(checkup):
         count = len(group.voters)
         host, count_on_host = Counter(group.voters.values()).most_common(1)[0]
-        where = f"{listed(group.voters)} (SENTINEL SENTINELS)"
+        where = tr("{sentinels} (SENTINEL SENTINELS)", sentinels=listed(group.voters))
         if count < MIN_SENTINELS:
-            by_evidence[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
+            by_evidence[trn("{count} Sentinel", "{count} Sentinels", count) + f": {where}"].append(group)
         elif count - count_on_host < group.majority:
-            problem = (
-                f"{count_on_host} of {count} Sentinels are on host {host}, and {group.majority} must agree"
+            problem = tr(
+                "{count_on_host} of {count} Sentinels are on host {host}, and {majority} must agree",
+                count_on_host=count_on_host,
+                count=count,
+                host=host,
+                majority=group.majority,
             )
             by_evidence[f"{problem}: {where}"].append(group)
     for evidence, groups in by_evidence.items():
         _, entry = groups[0].entries[0]
         monitor = f"sentinel monitor {entry.name} {entry.address.host} {entry.address.port} 2"
-        fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
+        fix = tr("run three Sentinels on three independent hosts, each with: {monitor}", monitor=monitor)
         if checkup.spec:
-            fix = "write `sentinels: 3` and at least three hosts into the deployment file, then run redkeep apply"
+            fix = tr(
+                "write `sentinels: 3` and at least three hosts into the deployment file, then run redkeep apply"
+            )
         yield FindingDraft(listed(group.name for group in groups), evidence, fix)
 
 
@@ -60,8 +67,12 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
 def sentinel_epoch(checkup: Checkup) -> Iterator[FindingDraft]:
     for group in sentinel_groups(checkup):
         if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > MAX_PLAUSIBLE_EPOCH:
-            evidence = f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)"
-            advice = (
+            evidence = tr(
+                "config-epoch {epoch} (SENTINEL MASTER {group}, which shows the highest ones as negative)",
+                epoch=epoch,
+                group=group.name,
+            )
+            advice = tr(
                 "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, remove the "
                 "epochs from their files, and start them. The commands are in:"
             )
@@ -84,20 +95,30 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         # a failover that has selected a replica will soon change the monitored address
         if not wrong or any("promoted" in peer.flags for _, e in group.entries for peer in e.replica_details):
             continue
-        advice, commands = "make these Sentinels monitor the primary:", list[str]()
+        advice, commands = tr("make these Sentinels monitor the primary:"), list[str]()
         for node, entry, primary in wrong:
             commands.append(remove_command(checkup, node, entry.name, primary))
             names = node.live_view.monitored_addresses if node.live_view else {}
             if other := next((name for name, a in names.items() if checkup.at(a) is primary), ""):
-                advice = f"{other} already refers to the primary. Give applications that name, then remove {entry.name}:"
+                advice = tr(
+                    "{other} already refers to the primary. Give applications that name, then remove {name}:",
+                    other=other,
+                    name=entry.name,
+                )
             elif checkup.spec:
                 commands = [Command("redkeep apply")]
             else:
                 commands += monitor_fix(checkup, node, entry, primary)
         yield FindingDraft(
             group.name,
-            f"Sentinel monitors a replica: {listed(e.address for _, e, _ in wrong)} (SENTINEL MASTER {group.name} on "
-            f"{listed(n for n, _, _ in wrong)}). The primary is {listed(p for _, _, p in wrong)} (INFO replication)",
+            tr(
+                "Sentinel monitors a replica: {replicas} (SENTINEL MASTER {group} on "
+                "{sentinels}). The primary is {primaries} (INFO replication)",
+                replicas=listed(e.address for _, e, _ in wrong),
+                group=group.name,
+                sentinels=listed(n for n, _, _ in wrong),
+                primaries=listed(p for _, _, p in wrong),
+            ),
             (advice, *commands),
             about=(group.name, *(a for _, e, _ in wrong for a in e.replicas)),
         )
@@ -119,21 +140,28 @@ def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> FindingDraft |
     risk = next((r for _, e in group.entries if (r := reset_risk(checkup, e))), "")
     return FindingDraft(
         group.name,
-        "Sentinels of different deployments are mixed: "
-        + "; ".join(f"{listed(n for n, _ in entries)} monitor {primary}" for primary, entries in parts)
-        + ". These primaries share no replication history (INFO replication)",
-        f"do not separate the Sentinels yet: {risk}. Fix that first"
+        tr("Sentinels of different deployments are mixed: ")
+        + "; ".join(
+            tr("{sentinels} monitor {primary}", sentinels=listed(n for n, _ in entries), primary=primary)
+            for primary, entries in parts
+        )
+        + tr(". These primaries share no replication history (INFO replication)"),
+        tr("do not separate the Sentinels yet: {risk}. Fix that first", risk=risk)
         if risk
         else (
-            "separate them. Paste all lines at once, because clients cannot look up the primary in between:",
+            tr(
+                "separate them. Paste all lines at once, because clients cannot look up the primary in between:"
+            ),
             *(remove_command(checkup, node, group.name, primary) for node, _, primary in moved),
             *(cli(checkup, node, "SENTINEL", "RESET", group.name) for node, _ in parts[0][1]),
             *(line for item in moved for line in monitor_fix(checkup, *item)),
-            "then give each deployment its own name and password, or a reused address mixes them again",
+            tr("then give each deployment its own name and password, or a reused address mixes them again"),
         ),
         about=(group.name, *(a for _, e in group.entries for a in e.replicas)),
-        why="After the next failover, all Sentinels follow one primary. The servers of the other deployment become its "
-        "replicas and lose their data.",
+        why=tr(
+            "After the next failover, all Sentinels follow one primary. The servers of the other deployment become its "
+            "replicas and lose their data."
+        ),
     )
 
 
@@ -145,11 +173,19 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[FindingDraft]:
             parts = [listed(g.sentinels) for g in all_groups if g.name == name]
             yield FindingDraft(
                 name,
-                f"{count} groups of Sentinels use this name, each for a different primary: {'; '.join(parts)}",
-                "if these are two deployments, give each client only one group of Sentinels. To merge them, check which "
-                "primary has the data (INFO keyspace) before you reconfigure any Sentinel",
+                tr(
+                    "{count} groups of Sentinels use this name, each for a different primary: {groups}",
+                    count=count,
+                    groups="; ".join(parts),
+                ),
+                tr(
+                    "if these are two deployments, give each client only one group of Sentinels. To merge them, check which "
+                    "primary has the data (INFO keyspace) before you reconfigure any Sentinel"
+                ),
                 severity="warning",
-                why="A client that has Sentinels of both groups sometimes uses one primary, and sometimes the other.",
+                why=tr(
+                    "A client that has Sentinels of both groups sometimes uses one primary, and sometimes the other."
+                ),
             )
     for group in all_groups:
         if mixed := _mixed_deployments(checkup, group):
@@ -176,12 +212,22 @@ def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
     if what == "auth-pass":
         first = next(filter(None, values))
         parts = [
-            f"{'one' if value == first else 'another' if value else 'none'} for {listed(nodes)}"
+            (
+                tr("one for {sentinels}")
+                if value == first
+                else tr("another for {sentinels}")
+                if value
+                else tr("none for {sentinels}")
+            ).format(sentinels=listed(nodes))
             for value, nodes in values.items()
         ]
-        return f"auth-pass differs: {', '.join(parts)} (in their configuration files)"
-    summary = ", ".join(f"{value} by {listed(nodes)}" for value, nodes in values.items())
-    return f"{what}: {summary} (SENTINEL MASTER)"
+        return tr("auth-pass differs: {parts} (in their configuration files)", parts=", ".join(parts))
+    summary = ", ".join(
+        tr("{value} by {nodes}", value=value, nodes=listed(nodes)) for value, nodes in values.items()
+    )
+    return tr(
+        "{what}: {summary} (SENTINEL MASTER)", what=tr(what) if what == "primary" else what, summary=summary
+    )
 
 
 def _disagreement_fix(checkup: Checkup, group: SentinelGroup, differing: Collection[str]) -> Fix:
@@ -204,17 +250,22 @@ def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
     """
     primaries = [node for node, _ in monitored_primaries(checkup, group)]
     if len(primaries) > 1:
-        sizes = ", ".join(f"{n} has {n.keys} keys" for n in primaries)
-        return (
-            f"{sizes}. Find out which primary the applications write to. Save the data that only the other has before you "
-            "reconfigure a Sentinel: redkeep explain sentinels-disagree"
+        sizes = ", ".join(tr("{node} has {keys} keys", node=n, keys=n.keys) for n in primaries)
+        return tr(
+            "{sizes}. Find out which primary the applications write to. Save the data that only the other has before you "
+            "reconfigure a Sentinel: redkeep explain sentinels-disagree",
+            sizes=sizes,
         )
     if len({e.config_epoch for _, e in group.entries}) == 1:
-        return "with equal epochs, waiting does not help. Replace the wrong entries: redkeep explain sentinels-disagree"
+        return tr(
+            "with equal epochs, waiting does not help. Replace the wrong entries: redkeep explain sentinels-disagree"
+        )
     newest, entry = max(group.entries, key=lambda e: e[1].config_epoch)
-    return (
-        f"let the Sentinels reach each other and wait half a minute: the newest epoch wins ({entry.config_epoch} at "
-        f"{newest})"
+    return tr(
+        "let the Sentinels reach each other and wait half a minute: the newest epoch wins ({config_epoch} at "
+        "{newest})",
+        config_epoch=entry.config_epoch,
+        newest=newest,
     )
 
 
@@ -227,11 +278,14 @@ def sentinel_ghost(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     for (name, kind, address), listings in stale.items():
         by_reason = by_key((reason, (node, entry)) for reason, node, entry in listings)
-        evidence = "; ".join(f"{r}, listed by {listed(n for n, _ in same)}" for r, same in by_reason.items())
+        evidence = "; ".join(
+            tr("{reason}, listed by {sentinels}", reason=r, sentinels=listed(n for n, _ in same))
+            for r, same in by_reason.items()
+        )
         entries = [pair for same in by_reason.values() for pair in same]
         yield FindingDraft(
-            f"{kind} {address}",
-            f"{evidence} (SENTINEL {kind.upper()}S {name})",
+            kind + f" {address}",
+            tr("{evidence} (SENTINEL {kind}S {name})", evidence=evidence, kind=kind.upper(), name=name),
             _stale_peer_fix(checkup, kind, address, entries),
             about=(address,),
             repairs=[partial(reset_sentinel, node, entry) for node, entry in entries],
@@ -240,12 +294,17 @@ def sentinel_ghost(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _stale_peer_fix(checkup: Checkup, kind: str, address: Address, entries: list[SentinelAndEntry]) -> Fix:
     if checkup.spec is not None:
-        advice = "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:"
+        advice = tr(
+            "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:"
+        )
         return advice, Command("redkeep apply")
     replicas = [peer for _, entry in entries for peer in entry.replica_details if peer.address == address]
     if kind == "replica" and any(might_come_back(checkup, peer) for peer in replicas):
-        advice = f"{start_advice(checkup, [address])}. If it is gone for good:"
+        advice = tr("{advice}. If it is gone for good:", advice=start_advice(checkup, [address]))
         return advice, explain_command("sentinel-ghost")
     if risk := next((r for _, entry in entries if (r := reset_risk(checkup, entry))), ""):
-        return f"do not run SENTINEL RESET yet, because it also removes other entries: {risk}. Fix that first"
+        return tr(
+            "do not run SENTINEL RESET yet, because it also removes other entries: {risk}. Fix that first",
+            risk=risk,
+        )
     return reset_fix(checkup, entries[0][1].name, [node for node, _ in entries])

@@ -22,6 +22,7 @@ from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.risingerrors import clients_of, rising_evidence
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
+from redkeep.messages import tr, tr_in, trn
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.commands import commands_in
 from redkeep.model.finding import Command, Severity, listed
@@ -54,12 +55,18 @@ def server_refuses(checkup: Checkup) -> Iterator[FindingDraft]:
 
 #: The errors with which a server may answer PING (``processCommand`` in server.c), and what each means for users.
 _ERROR_MEANINGS = {
-    "BUSY": "A script or function is still running. Until it ends, no other client gets an answer.",
-    "DENIED": "The server has no password, so protected mode allows only local clients. Remote replicas and "
-    "applications are refused.",
-    "LOADING": "The server has started and is loading its data from disk. Applications get this error until that is done.",
-    "MASTERDOWN": "This replica has lost its primary, and replica-serve-stale-data is no. Applications that read here get "
-    "this error.",
+    "BUSY": tr("A script or function is still running. Until it ends, no other client gets an answer."),
+    "DENIED": tr(
+        "The server has no password, so protected mode allows only local clients. Remote replicas and "
+        "applications are refused."
+    ),
+    "LOADING": tr(
+        "The server has started and is loading its data from disk. Applications get this error until that is done."
+    ),
+    "MASTERDOWN": tr(
+        "This replica has lost its primary, and replica-serve-stale-data is no. Applications that read here get "
+        "this error."
+    ),
 }
 
 
@@ -68,19 +75,23 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
     if reply.startswith("LOADING"):
         show_eta = Command(f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta")
         if not promotion_fix:
-            return "wait; this shows how many seconds are left:", show_eta
+            return tr("wait; this shows how many seconds are left:"), show_eta
         return (
-            "this shows how many seconds are left:",
+            tr("this shows how many seconds are left:"),
             show_eta,
-            "when the primary has loaded its files, its replicas copy that data, which might be older than theirs. So "
-            "promote a replica, unless its link broke before the restart (master_link_down_since_seconds):",
+            tr(
+                "when the primary has loaded its files, its replicas copy that data, which might be older than theirs. So "
+                "promote a replica, unless its link broke before the restart (master_link_down_since_seconds):"
+            ),
             *promotion_fix,
         )
     if reply.startswith("DENIED"):
         return _first_password_fix(checkup, node)
     if reply.startswith("MASTERDOWN"):
         return (
-            "bring its primary back (see host-down or replication-broken). To allow reads of stale data until then:",
+            tr(
+                "bring its primary back (see host-down or replication-broken). To allow reads of stale data until then:"
+            ),
             set_now(checkup, node, "replica-serve-stale-data", "yes"),
         )
     return _busy_fix(checkup, node, reply, promotion_fix)
@@ -91,22 +102,30 @@ def _busy_fix(checkup: Checkup, node: Node, reply: str, promotion_fix: Sequence[
     # A restart is safe if Redkeep manages the server: gate/main.sh, run before each start, protects the replicas' data.
     if checkup.spec:
         return (
-            "stop the script. If it has written data, the reply is UNKILLABLE, and the server must restart. Writes "
-            "that are neither on a replica nor on disk are then lost:",
+            tr(
+                "stop the script. If it has written data, the reply is UNKILLABLE, and the server must restart. Writes "
+                "that are neither on a replica nor on disk are then lost:"
+            ),
             Command(f"if {kill} | grep UNKILLABLE; then"),
             cli(checkup, node, "SHUTDOWN", "NOSAVE"),
             Command("redkeep apply; fi"),
         )
     if not promotion_fix:
-        advice = "if the reply is UNKILLABLE, the script has written data:"
-        return "stop the script:", kill, advice, explain_command("server-refuses")
+        advice = tr("if the reply is UNKILLABLE, the script has written data:")
+        return tr("stop the script:"), kill, advice, explain_command("server-refuses")
     return (
-        "stop the script. If it has written data, the reply is UNKILLABLE, and these commands promote a replica:",
+        tr(
+            "stop the script. If it has written data, the reply is UNKILLABLE, and these commands promote a replica:"
+        ),
         Command(f"if {kill} | grep UNKILLABLE; then"),
         *(line for line in promotion_fix if isinstance(line, Command)),
         Command("fi"),
         *(line for line in promotion_fix if not isinstance(line, Command)),
-        f"stop {node} (SHUTDOWN NOSAVE) only after the promotion: {overwrite_warning()}",
+        tr(
+            "stop {node} (SHUTDOWN NOSAVE) only after the promotion: {warning}",
+            node=node,
+            warning=overwrite_warning(),
+        ),
     )
 
 
@@ -122,7 +141,7 @@ def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
     pipe = f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' {NEW} | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
-        "set a password on the server, and give it to its replicas and applications:",
+        tr("set a password on the server, and give it to its replicas and applications:"),
         NEW_PASSWORD,
         Command(pipe + _local_cli(checkup, node)),
         *(Command(f"{line} {NEW}") for line in replicas),
@@ -136,18 +155,22 @@ def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
     pipe = f"printf '{commands}' {NEW} {NEW} | "
     return FindingDraft(
         listed(nodes),
-        "DENIED: these Sentinels run in protected mode",
+        tr("DENIED: these Sentinels run in protected mode"),
         RESTORE_BY_APPLY
         if checkup.spec
         else (
-            "give all Sentinels the same password, each on its own host (before 6.2: write requirepass into their "
-            "files, and restart them). Then give it to the applications as their Sentinel password:",
+            tr(
+                "give all Sentinels the same password, each on its own host (before 6.2: write requirepass into their "
+                "files, and restart them). Then give it to the applications as their Sentinel password:"
+            ),
             NEW_PASSWORD,
             *(Command(pipe + _local_cli(checkup, node)) for node in sentinel_nodes(checkup)),
         ),
         about=nodes,
-        why="They have no password, so they accept only local clients. They cannot vote for a failover, and remote "
-        "applications cannot ask them for the primary.",
+        why=tr(
+            "They have no password, so they accept only local clients. They cannot vote for a failover, and remote "
+            "applications cannot ask them for the primary."
+        ),
     )
 
 
@@ -159,10 +182,14 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
     """Reports a long CLIENT PAUSE. Valkey shows it in INFO since 8.1."""
     left_ms = number(node.info.get("paused_timeout_milliseconds"))
     if left_ms > _SHORT_PAUSE_MS and node.info.get("paused_reason") == "client_pause":
-        what = "all commands" if node.info.get("paused_actions") == "all" else "all writes"
-        evidence = f"CLIENT PAUSE: {what} are paused for another {duration(left_ms / 1000)} (INFO clients)"
-        advice = "a person or a tool has paused the clients. If the pause is no longer needed:"
-        why = "Applications get no error and no answer until their timeout."
+        what = tr("all commands") if node.info.get("paused_actions") == "all" else tr("all writes")
+        evidence = tr(
+            "CLIENT PAUSE: {what} are paused for another {duration} (INFO clients)",
+            what=what,
+            duration=duration(left_ms / 1000),
+        )
+        advice = tr("a person or a tool has paused the clients. If the pause is no longer needed:")
+        why = tr("Applications get no error and no answer until their timeout.")
         yield FindingDraft(node.name, evidence, (advice, cli(checkup, node, "CLIENT", "UNPAUSE")), why)
 
 
@@ -183,53 +210,77 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[F
     address = primary.address if (primary := checkup.primary_of(node)) else view.primary
     writers = clients_of(node, commands_in("@write") - {"setrange"}, _RECENT_WRITE_S)
     if now:
-        evidence = rising_evidence(node, "READONLY", now, "writes were refused")
+        evidence = rising_evidence(node, "READONLY", now, tr("writes were refused"))
     else:
-        last = f"; {writers} tried within {_RECENT_WRITE_S} s" if writers else ", none now"
-        evidence = f"READONLY: {count} writes were refused since the server started{last} (INFO errorstats)"
-    evidence += f". This is a replica of {address}"
+        last = (
+            tr("; {writers} tried within {seconds} s", writers=writers, seconds=_RECENT_WRITE_S)
+            if writers
+            else tr(", none now")
+        )
+        evidence = tr(
+            "READONLY: {count} writes were refused since the server started{last} (INFO errorstats)",
+            count=count,
+            last=last,
+        )
+    evidence += tr(". This is a replica of {address}", address=address)
     severity: Severity = "error" if now else "warning" if writers else "info"
-    why = "Applications that write to this address get: READONLY You can't write against a read only replica."
+    why = tr(
+        "Applications that write to this address get: READONLY You can't write against a read only replica."
+    )
     if checkup.monitored:
         name = checkup.monitored[0][1].name
-        fix = f"let the applications ask the Sentinels for {name}: they always return the current primary"
+        fix = tr(
+            "let the applications ask the Sentinels for {name}: they always return the current primary",
+            name=name,
+        )
         yield FindingDraft(node.name, evidence, fix, why, severity, past=not now)
     else:
-        advice = (
-            f"give the applications the address of the primary: {address}. Only if this server should be the primary "
-            "instead (an attacker can make an open server a replica):"
+        advice = tr(
+            "give the applications the address of the primary: {address}. Only if this server should be the primary "
+            "instead (an attacker can make an open server a replica):",
+            address=address,
         )
         by_hand: Fix = (advice, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
-        managed = "give the applications the address of the primary, which redkeep url prints"
+        managed = tr("give the applications the address of the primary, which redkeep url prints")
         yield FindingDraft(
             node.name, evidence, managed if checkup.spec else by_hand, why, severity, past=not now
         )
 
 
 def _replicas_text(count: int) -> str:
-    return "1 replica" if count == 1 else f"{count} replicas"
+    return trn("{count} replica", "{count} replicas", count)
 
 
 def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     if lacks_replicas(node):
-        wanted = required_replicas(node) if view.config else "set"
+        wanted = required_replicas(node) if view.config else tr_in("setting", "set")
         good = number(view.info.get("min_slaves_good_slaves"))
         unlinked = [n for n, v in checkup.replicas_of(node) if not v.link_up]
         missing = (*unlinked, *down_replicas(checkup, view))
-        advice = "start the missing replicas. To accept writes with fewer copies until then:"
+        advice = tr("start the missing replicas. To accept writes with fewer copies until then:")
         fix: Fix = (advice, *fewer_replicas_fix(checkup, [node], good))
         if checkup.spec and (node.desired_settings or {}).get("min-replicas-to-write", "0") != str(wanted):
             fix = RESTORE_BY_APPLY
         elif checkup.spec and required_replicas(node) > checkup.spec.replicas:
-            advice = "the deployment file has too few replicas for its min-replicas-to-write. Lower that setting, then:"
+            advice = tr(
+                "the deployment file has too few replicas for its min-replicas-to-write. Lower that setting, then:"
+            )
             fix = (advice, APPLY)
         yield FindingDraft(
             node.name,
-            f"NOREPLICAS: min-replicas-to-write is {wanted}, but the number of connected, up-to-date replicas is {good} "
-            "(INFO replication)",
+            tr(
+                "NOREPLICAS: min-replicas-to-write is {wanted}, but the number of connected, up-to-date replicas is {good} "
+                "(INFO replication)",
+                wanted=wanted,
+                good=good,
+            ),
             fix,
             about=(node, *missing),
-            why=f"All writes are refused: the primary needs {_replicas_text(required_replicas(node))}, has {good}."
+            why=tr(
+                "All writes are refused: the primary needs {replicas}, has {good}.",
+                replicas=_replicas_text(required_replicas(node)),
+                good=good,
+            )
             if view.config
-            else "All writes are refused until enough replicas are back.",
+            else tr("All writes are refused until enough replicas are back."),
         )

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import change_user_commands
 from redkeep.doctor.rulehelpers.usagetexts import channels_text, fits, keys_text, per_second, short_time
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.nodedetails import SlowCommand
@@ -28,25 +29,33 @@ from redkeep.wire.commandlog import SCRIPTS
 _ALTERNATIVES = {
     command: alternative
     for commands, alternative in {
-        "KEYS": "SCAN, which reads keys in batches",
-        "SCAN": "a smaller COUNT, or a set that lists the wanted keys: SCAN with MATCH still reads every key",
-        "SMEMBERS": "SSCAN, or SISMEMBER to test for one member",
-        "HGETALL HKEYS HVALS": "HSCAN, or HMGET with the fields that are needed",
-        "LRANGE ZRANGE ZREVRANGE XRANGE XREVRANGE XREAD": "ranges of at most a few hundred elements",
-        "ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX": "LIMIT, with a small offset",
-        "LREM LINDEX LINSERT LSET LPOS": "a sorted set or a hash: this command walks through the list",
-        "SORT SORT_RO": "a sorted set, which keeps the order",
-        "SINTER SUNION SDIFF SINTERSTORE SUNIONSTORE SDIFFSTORE ZUNIONSTORE ZINTERSTORE": "smaller sets, or a stored result",
-        "DEL": "UNLINK, which frees the memory in the background",
+        "KEYS": tr("SCAN, which reads keys in batches"),
+        "SCAN": tr(
+            "a smaller COUNT, or a set that lists the wanted keys: SCAN with MATCH still reads every key"
+        ),
+        "SMEMBERS": tr("SSCAN, or SISMEMBER to test for one member"),
+        "HGETALL HKEYS HVALS": tr("HSCAN, or HMGET with the fields that are needed"),
+        "LRANGE ZRANGE ZREVRANGE XRANGE XREVRANGE XREAD": tr("ranges of at most a few hundred elements"),
+        "ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX": tr("LIMIT, with a small offset"),
+        "LREM LINDEX LINSERT LSET LPOS": tr("a sorted set or a hash: this command walks through the list"),
+        "SORT SORT_RO": tr("a sorted set, which keeps the order"),
+        "SINTER SUNION SDIFF SINTERSTORE SUNIONSTORE SDIFFSTORE ZUNIONSTORE ZINTERSTORE": tr(
+            "smaller sets, or a stored result"
+        ),
+        "DEL": tr("UNLINK, which frees the memory in the background"),
         "FLUSHALL": "FLUSHALL ASYNC",
         "FLUSHDB": "FLUSHDB ASYNC",
-        "SAVE": "BGSAVE, which writes the snapshot in the background",
-        "MGET MSET HMGET HMSET HSET SADD ZADD RPUSH LPUSH EXEC": "batches of at most a few hundred elements",
-        "PUBLISH": "fewer subscribers per channel, and SUBSCRIBE instead of many patterns",
-        "SUBSCRIBE PSUBSCRIBE": "fewer channels, and UNSUBSCRIBE for those that it no longer needs",
-        "CLUSTER": "one Cluster client that keeps the map of hash slots, and does not fetch it for each request",
-        "COMMAND INFO CLIENT CONFIG": "connections that stay open, and to ask less often",
-        " ".join(SCRIPTS).upper(): "scripts that do less in one call",
+        "SAVE": tr("BGSAVE, which writes the snapshot in the background"),
+        "MGET MSET HMGET HMSET HSET SADD ZADD RPUSH LPUSH EXEC": tr(
+            "batches of at most a few hundred elements"
+        ),
+        "PUBLISH": tr("fewer subscribers per channel, and SUBSCRIBE instead of many patterns"),
+        "SUBSCRIBE PSUBSCRIBE": tr("fewer channels, and UNSUBSCRIBE for those that it no longer needs"),
+        "CLUSTER": tr(
+            "one Cluster client that keeps the map of hash slots, and does not fetch it for each request"
+        ),
+        "COMMAND INFO CLIENT CONFIG": tr("connections that stay open, and to ask less often"),
+        " ".join(SCRIPTS).upper(): tr("scripts that do less in one call"),
     }.items()
     for command in commands.split()
 }
@@ -68,21 +77,31 @@ def _now(checkup: Checkup, node: Node, usage: Usage, command: CommandTime) -> Fi
     calls = [c for c in calls if c.seconds_ago < 60] or calls
     subject = _subject(node, calls) if calls else command.title
     if not any(c.key for c in calls) and (keys := _likely_keys(usage, command)):
-        subject += f", probably on {keys_text(keys)},"
+        subject += tr(", probably on {keys},", keys=keys_text(keys))
     clients = clients_of(calls) or senders(node, command.name)
-    evidence = (
-        f"{subject} takes {command.share:.0%} of the server's time: {per_second(command.calls_per_second)} calls/s "
-        f"of {short_time(command.seconds_per_call)}{f', from {clients}' if clients else ''} "
-        f"(INFO commandstats{', SLOWLOG GET' if calls else ''})"
+    evidence = tr(
+        "{subject} takes {share:.0%} of the server's time: {rate} calls/s of {duration}{clients} ({source})",
+        subject=subject,
+        share=command.share,
+        rate=per_second(command.calls_per_second),
+        duration=short_time(command.seconds_per_call),
+        clients=tr(", from {clients}", clients=clients) if clients else "",
+        source="INFO commandstats, SLOWLOG GET" if calls else "INFO commandstats",
     )
     inner = [c for c in own_work(node) if c.name not in CONTAINERS and c.share >= command.share / 3]
     if command.name in CONTAINERS and inner:
-        evidence += f". Much of that is {inner[0].title}, {per_second(inner[0].calls_per_second)} calls/s"
+        evidence += tr(
+            ". Much of that is {command}, {rate} calls/s",
+            command=inner[0].title,
+            rate=per_second(inner[0].calls_per_second),
+        )
         word = inner[0].title if inner[0].seconds_per_call >= 0.001 else word
     if word == "PUBLISH" and channels_text(usage):
         evidence += f"; {channels_text(usage)}"
     if command.work < command.share / 2:
-        evidence += f". The host makes it worse: the command got only {command.work:.0%} of a processor"
+        evidence += tr(
+            ". The host makes it worse: the command got only {share:.0%} of a processor", share=command.work
+        )
     blocked = node.details.blocked or (command.share >= 0.8 and command.seconds_per_call >= 1)
     return FindingDraft(node.name, evidence, _fix(checkup, node, word), severity="error" if blocked else None)
 
@@ -98,18 +117,27 @@ def _likely_keys(usage: Usage, command: CommandTime) -> Sequence[KeyUse]:
 def _logged(checkup: Checkup, node: Node, calls: list[SlowCommand]) -> FindingDraft:
     last_s = min(c.seconds_ago for c in calls)
     times = (
-        f"{len(calls)} times, up to {short_time(max(c.seconds for c in calls))}, the last"
+        tr(
+            "{count} times, up to {longest}, the last",
+            count=len(calls),
+            longest=short_time(max(c.seconds for c in calls)),
+        )
         if calls[1:]
-        else "once,"
+        else tr("once,")
     )
     clients = clients_of(calls)
-    evidence = (
-        f"{_subject(node, calls)} blocked all other clients for {sum(c.seconds for c in calls):.1f} s in the last "
-        f"{duration(RECENT_S)}: {times} {duration(round(last_s))} ago{f', from {clients}' if clients else ''} "
-        "(SLOWLOG GET)"
+    evidence = tr(
+        "{subject} blocked all other clients for {seconds:.1f} s in the last {period}: {times} "
+        "{ago} ago{clients} (SLOWLOG GET)",
+        subject=_subject(node, calls),
+        seconds=sum(c.seconds for c in calls),
+        period=duration(RECENT_S),
+        times=times,
+        ago=duration(round(last_s)),
+        clients=tr(", from {clients}", clients=clients) if clients else "",
     )
     if inner := _slow_part(node, calls):
-        evidence += f". Much of that is {_subject(node, inner)}"
+        evidence += tr(". Much of that is {subject}", subject=_subject(node, inner))
     return FindingDraft(
         node.name,
         evidence,
@@ -140,19 +168,27 @@ def _subject(node: Node, calls: Sequence[SlowCommand]) -> str:
     sizes = node.usage.slow_keys if node.usage else {}
     names = [key for key, ms in keys.most_common(3) if key and ms * 5 >= max(keys.values())]
     if names:
-        text += f" on {keys_text([sizes.get(name, KeyUse(name, 'SLOWLOG')) for name in names])}"
+        used = [sizes.get(name, KeyUse(name, "SLOWLOG")) for name in names]
+        text = tr("{command} on {keys}", command=text, keys=keys_text(used))
     if calls[0].name == "KEYS":
-        text += f" on {node.keys:,} keys"
+        text = tr("{command} on {count:,} keys", command=text, count=node.keys)
     arguments = max(c.arguments for c in calls)
-    return f"{text} with up to {arguments:,} arguments" if arguments > 100 else text
+    return (
+        tr("{command} with up to {arguments:,} arguments", command=text, arguments=arguments)
+        if arguments > 100
+        else text
+    )
 
 
 def _fix(checkup: Checkup, node: Node, command: str) -> Fix:
     if command == "DEBUG":
-        return "stop the program that sends DEBUG"
-    advice = f"change the application to use {_ALTERNATIVES.get(command, 'smaller portions of the data')}"
+        return tr("stop the program that sends DEBUG")
+    advice = tr(
+        "change the application to use {alternative}",
+        alternative=_ALTERNATIVES.get(command, tr("smaller portions of the data")),
+    )
     if command != "KEYS" or checkup.spec or (node.live_view and node.live_view.engine.version.major < 6):
         return advice
     users = [c.get("user", "default") for c in node.details.clients if c.get("cmd") == "keys"]
     commands = change_user_commands(checkup, node, users[0] if users else "default", "-keys")
-    return f"{advice}. To refuse KEYS until then:", *commands
+    return tr("{advice}. To refuse KEYS until then:", advice=advice), *commands

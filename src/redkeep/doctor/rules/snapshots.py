@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.risingerrors import clients_of
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.sizes import duration, human
 from redkeep.model.timeline import started_at
@@ -37,8 +38,14 @@ def snapshots_too_often(checkup: Checkup) -> Iterator[FindingDraft]:
         if harmful or size / interval >= _NOTABLE_RATE:
             yield FindingDraft(
                 node.name,
-                f"it writes a snapshot of {human(size)} of data about every {duration(round(interval, 1))}, which is "
-                f"up to {human(int(size / interval * 86400))} a day, because {reason} (INFO persistence)",
+                tr(
+                    "it writes a snapshot of {size} of data about every {interval}, which is "
+                    "up to {daily} a day, because {reason} (INFO persistence)",
+                    size=human(size),
+                    interval=duration(round(interval, 1)),
+                    daily=human(int(size / interval * 86400)),
+                    reason=reason,
+                ),
                 fix,
                 severity=None if harmful else "info",
             )
@@ -55,13 +62,19 @@ def _rewrites(checkup: Checkup, node: Node, usage: Usage) -> tuple[float, str, F
     if not usage.now("aof_enabled") or count < _MIN_SAVES or not 0 < interval < _OFTEN_S:
         return None
     if usage.now("cmdstat_bgrewriteaof") * 2 >= count:
-        sender = clients_of(node, ["bgrewriteaof"], int(2 * interval) + 2) or "a client"
-        advice = "find the job or application that sends BGREWRITEAOF, and let it do that less often"
-        return interval, f"{sender} sends BGREWRITEAOF", advice
+        sender = clients_of(node, ["bgrewriteaof"], int(2 * interval) + 2) or tr("a client")
+        advice = tr("find the job or application that sends BGREWRITEAOF, and let it do that less often")
+        return interval, tr("{sender} sends BGREWRITEAOF", sender=sender), advice
     percentage = number(node.setting("auto-aof-rewrite-percentage"))
     if 0 < percentage < _SMALL_PERCENTAGE and (rise or usage.rise("aof_current_size")):
-        fix = "let the file grow further:", set_and_save(checkup, node, "auto-aof-rewrite-percentage", "100")
-        reason = f"it rewrites its append-only file when that has grown by {percentage}% (auto-aof-rewrite-percentage)"
+        fix = (
+            tr("let the file grow further:"),
+            set_and_save(checkup, node, "auto-aof-rewrite-percentage", "100"),
+        )
+        reason = tr(
+            "it rewrites its append-only file when that has grown by {percentage}% (auto-aof-rewrite-percentage)",
+            percentage=percentage,
+        )
         return interval, reason, fix
     return None
 
@@ -79,9 +92,12 @@ def _cause(checkup: Checkup, node: Node, usage: Usage) -> tuple[float, str, Fix]
     calls, rise = (read(field) - read(field, "failed_calls") for read in (usage.now, usage.rise))
     interval = usage.seconds / rise if rise >= 2 else uptime / max(1.0, calls)
     if calls >= _MIN_SAVES and age <= 2 * interval + 2:
-        sender = clients_of(node, [command], int(2 * interval) + 2) or "a client"
-        advice = f"find the job or application that sends {command.upper()}, and let it do that less often"
-        return interval, f"{sender} sends {command.upper()}", advice
+        sender = clients_of(node, [command], int(2 * interval) + 2) or tr("a client")
+        advice = tr(
+            "find the job or application that sends {command}, and let it do that less often",
+            command=command.upper(),
+        )
+        return interval, tr("{sender} sends {command}", sender=sender, command=command.upper()), advice
     words = [number(word) for word in (node.setting("save") or "").split()]
     points = sorted(zip(words[::2], words[1::2], strict=False))
     # The counter of changes restarts with each snapshot.
@@ -102,9 +118,15 @@ def _cause(checkup: Checkup, node: Node, usage: Usage) -> tuple[float, str, Fix]
             and (saves >= 2 or "rdb_saves" not in usage.second)
         ):
             fix = (
-                "save less often. After a crash, the writes since the last snapshot are lost, unless a replica or the "
-                "append-only file (appendonly yes) has them:",
+                tr(
+                    "save less often. After a crash, the writes since the last snapshot are lost, unless a replica or the "
+                    "append-only file (appendonly yes) has them:"
+                ),
                 set_and_save(checkup, node, "save", "3600 1 300 100" if seconds < 300 else "3600 1"),
             )
-            return shortest, f"of the save point {seconds} {changes}", fix
+            return (
+                shortest,
+                tr("of the save point {seconds} {changes}", seconds=seconds, changes=changes),
+                fix,
+            )
     return None

@@ -11,6 +11,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
 from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY
+from redkeep.messages import tr
 from redkeep.model.checkup import Certificate, Checkup
 from redkeep.model.finding import by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -32,15 +33,21 @@ def _tls_differences(checkup: Checkup) -> Iterator[FindingDraft]:
             if (value := node.setting(setting)) and (setting == "tls-replication" or view.cluster)
         )
         if len(values) > 1:
-            evidence = "; ".join(f"{value} on {listed(names)}" for value, names in values.items())
+            evidence = "; ".join(
+                tr("{value} on {nodes}", value=value, nodes=listed(names)) for value, names in values.items()
+            )
             yield FindingDraft(
-                "deployment",
-                f"{setting}: {evidence} (CONFIG GET)",
-                "write TLS settings into the files of all nodes and restart them together: redkeep explain bus-exposed"
+                tr("deployment"),
+                tr("{setting}: {evidence} (CONFIG GET)", setting=setting, evidence=evidence),
+                tr(
+                    "write TLS settings into the files of all nodes and restart them together: redkeep explain bus-exposed"
+                )
                 if setting == "tls-cluster"
-                else "set tls-port and certificates on every server, then set tls-replication yes",
-                why="Servers with TLS and servers without it cannot connect to each other: replication or the Cluster fails "
-                "between them.",
+                else tr("set tls-port and certificates on every server, then set tls-replication yes"),
+                why=tr(
+                    "Servers with TLS and servers without it cannot connect to each other: replication or the Cluster fails "
+                    "between them."
+                ),
             )
     yield from _wrong_names(checkup)
 
@@ -57,13 +64,23 @@ def _wrong_names(checkup: Checkup) -> Iterator[FindingDraft]:
         owner, clients_use_it = checkup.at(address), address in advertised or checkup.spec is not None
         if not clients_use_it and owner and owner.name in advertised_nodes:
             continue  # clients reach this server at another address
-        usage = "the server is advertised as" if clients_use_it else "the server was contacted as"
+        usage = tr("the server is advertised as") if clients_use_it else tr("the server was contacted as")
         yield FindingDraft(
             str(owner or address),
-            f"its certificate is valid for {listed(certificate.names) or 'no name'}, but {usage} {host}",
-            f"issue a certificate with {host} as subjectAltName, then run CONFIG SET tls-cert-file again",
-            why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
-            "verification off, any other server can pretend to be this one.",
+            tr(
+                "its certificate is valid for {names}, but {usage} {host}",
+                names=listed(certificate.names) or tr("no name"),
+                usage=usage,
+                host=host,
+            ),
+            tr(
+                "issue a certificate with {host} as subjectAltName, then run CONFIG SET tls-cert-file again",
+                host=host,
+            ),
+            why=tr(
+                "Clients that verify names refuse this server, for example after a redirection. If you switch the "
+                "verification off, any other server can pretend to be this one."
+            ),
         )
 
 
@@ -75,12 +92,20 @@ def _mixed_tls(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     if len(by_tls) > 1:
         yield FindingDraft(
-            "deployment",
-            f"TLS on {listed(by_tls[True])}; clear text on {listed(by_tls[False])}",
-            "set tls-port and certificates from one CA on every server. Close the plain port (set port to 0) only when all "
-            "applications, replicas and Sentinels use the TLS port. In a Cluster, never close it",
-            why="A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
-            "with the opposite TLS setting.",
+            tr("deployment"),
+            tr(
+                "TLS on {encrypted}; clear text on {clear}",
+                encrypted=listed(by_tls[True]),
+                clear=listed(by_tls[False]),
+            ),
+            tr(
+                "set tls-port and certificates from one CA on every server. Close the plain port (set "
+                "port to 0) only when all applications, replicas and Sentinels use the TLS port. In a Cluster, never close it"
+            ),
+            why=tr(
+                "A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
+                "with the opposite TLS setting."
+            ),
         )
 
 
@@ -105,12 +130,14 @@ def certificate_expiring(checkup: Checkup) -> Iterator[FindingDraft]:
         node, expired = checkup.at(address), certificate.not_after <= checkup.time
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
         reload = set_now(checkup, node, "tls-cert-file", "FILE") if node else "CONFIG SET tls-cert-file FILE"
-        by_hand = "issue a new certificate, replace the old files, and load it without a restart:", reload
+        by_hand = tr("issue a new certificate, replace the old files, and load it without a restart:"), reload
         yield FindingDraft(
             str(node or address),
-            f"its certificate expired on {when}, issued by {certificate.issuer}"
+            tr("its certificate expired on {when}, issued by {issuer}", when=when, issuer=certificate.issuer)
             if expired
-            else f"its certificate expires on {when}, issued by {certificate.issuer}",
-            ("this renews it:", APPLY) if checkup.spec else by_hand,
+            else tr(
+                "its certificate expires on {when}, issued by {issuer}", when=when, issuer=certificate.issuer
+            ),
+            (tr("this renews it:"), APPLY) if checkup.spec else by_hand,
             severity="error" if expired else None,
         )

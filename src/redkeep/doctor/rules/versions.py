@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.endoflife import (
     VULNERABILITIES,
@@ -18,9 +19,9 @@ from redkeep.model.finding import by_key, listed
 from redkeep.model.process import Package
 from redkeep.model.topology import NodeView
 
-_UPGRADE_ORDER = "replicas first, then a switchover, the old primary last"
+_UPGRADE_ORDER = tr("replicas first, then a switchover, the old primary last")
 
-_BY_FILE = (
+_BY_FILE = tr(
     "choose a newer version under `engine` in the deployment file, then run redkeep apply. It upgrades one server at "
     "a time: redkeep explain upgrade"
 )
@@ -36,7 +37,7 @@ def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
             texts, accepted = list(problems), ""
             if package:
                 texts, accepted = _problems_after_backports(checkup, node, package, problems)
-            evidence = f"{view.engine} (INFO server): {'; '.join(texts)}"
+            evidence = tr("{engine} (INFO server): {problems}", engine=view.engine, problems="; ".join(texts))
             groups[
                 evidence, accepted, _BY_FILE if checkup.spec else _upgrade_fix(view.engine, package)
             ].append(node)
@@ -49,14 +50,19 @@ def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
     problems: dict[str, str] = {}
     end_of_life = engine_end_of_life(view.engine)
     if end_of_life and end_of_life <= checkup.time.date():
-        problems[f"no security fixes since {end_of_life}"] = ""
+        problems[tr("no security fixes since {date}", date=end_of_life)] = ""
     visit = checkup.visit(node)
     has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
     for vulnerability in VULNERABILITIES:
         fixed_in = vulnerability.fixed_in(view.engine)
         if fixed_in is not None and (has_tls or not vulnerability.tls):
-            fixed = f"fixed in {fixed_in}" if fixed_in else "fixed in newer release series only"
-            problems[f"{vulnerability.id}, {vulnerability.what}, is {fixed}"] = vulnerability.id
+            fixed = (
+                tr("fixed in {version}", version=fixed_in)
+                if fixed_in
+                else tr("fixed in newer release series only")
+            )
+            text = tr("{id}, {what}, is {fixed}", id=vulnerability.id, what=vulnerability.what, fixed=fixed)
+            problems[text] = vulnerability.id
     return problems
 
 
@@ -67,41 +73,65 @@ def _problems_after_backports(
     facts, name = checkup.facts_of(node), f"{package.name} {package.version}"
     ended = distribution_end_of_life(facts.system, facts.system_version) if facts else None
     if facts and ended and ended <= checkup.time.date():
-        distribution = f"{facts.system} {facts.system_version} ended on {ended}"
-        return [*problems, f"the distribution is no longer supported: {distribution}"], ""
+        distribution = tr(
+            "{system} {system_version} ended on {ended}",
+            system=facts.system,
+            system_version=facts.system_version,
+            ended=ended,
+        )
+        return [
+            *problems,
+            tr("the distribution is no longer supported: {distribution}", distribution=distribution),
+        ], ""
     if package.fixes is None:
-        return list(problems), f"{name} comes from the distribution, which backports security fixes"
+        return list(problems), tr(
+            "{name} comes from the distribution, which backports security fixes", name=name
+        )
     if unfixed := [text for text, cve in problems.items() if cve and cve not in package.fixes]:
-        return [f"{text}; the changelog of {name} does not list this fix" for text in unfixed], ""
+        return [
+            tr("{text}; the changelog of {name} does not list this fix", text=text, name=name)
+            for text in unfixed
+        ], ""
     fixed = [cve for cve in problems.values() if cve]
-    proof = f", and its changelog lists {listed(fixed)}" if fixed else ""
-    return list(problems), f"{name} comes from the distribution, which provides fixes{proof}"
+    proof = tr(", and its changelog lists {fixed}", fixed=listed(fixed)) if fixed else ""
+    return list(problems), tr(
+        "{name} comes from the distribution, which provides fixes{proof}", name=name, proof=proof
+    )
 
 
 def _upgrade_fix(engine: Engine, distribution_package: Package | None) -> str:
     if distribution_package:
-        return (
-            f"apt-get install --only-upgrade {distribution_package.name} (or dnf update) restarts the server at once. "
-            "Take a snapshot, upgrade the replicas' hosts, do a switchover, then upgrade the old primary's host"
+        return tr(
+            "apt-get install --only-upgrade {package} (or dnf update) restarts the server at once. "
+            "Take a snapshot, upgrade the replicas' hosts, do a switchover, then upgrade the old primary's host",
+            package=distribution_package.name,
         )
-    newer = "the latest release of a maintained series"
+    newer = tr("the latest release of a maintained series")
     if engine.flavor == "redis":
-        newer = "a maintained release series of Valkey or Redis"
-    workaround = "for users that need no scripts: ACL SETUSER NAME -@scripting"
+        newer = tr("a maintained release series of Valkey or Redis")
+    workaround = tr("for users that need no scripts: ACL SETUSER NAME -@scripting")
     if engine.version.major < 6:
-        workaround = "if you need no scripts, disable EVAL and EVALSHA with rename-command"
-    return f"upgrade to {newer}: {_UPGRADE_ORDER}. Take a snapshot before you start. Until then, {workaround}"
+        workaround = tr("if you need no scripts, disable EVAL and EVALSHA with rename-command")
+    return tr(
+        "upgrade to {newer}: {order}. Take a snapshot before you start. Until then, {workaround}",
+        newer=newer,
+        order=_UPGRADE_ORDER,
+        workaround=workaround,
+    )
 
 
 @rule("versions-mixed", "info")
 def versions_mixed(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key((str(view.engine), node.name) for node, view in checkup.servers)
     if len(groups) > 1:
-        versions = "; ".join(f"{engine} on {listed(names)}" for engine, names in sorted(groups.items()))
-        fix = f"finish the upgrade: {_UPGRADE_ORDER}"
+        versions = "; ".join(
+            tr("{engine} on {nodes}", engine=engine, nodes=listed(names))
+            for engine, names in sorted(groups.items())
+        )
+        fix = tr("finish the upgrade: {order}", order=_UPGRADE_ORDER)
         if checkup.spec:
             # Valkey cannot load the data of Redis 7.4 or later, so name the flavor.
             flavor = max((view.engine for _, view in checkup.servers), key=lambda e: e.rdb_version).flavor
             line = f"engine: {{flavor: {flavor}, source: bundled}}"
-            fix = f"write `{line}` into the deployment file, then: redkeep apply"
-        yield FindingDraft("deployment", f"{versions} (INFO server)", fix)
+            fix = tr("write `{line}` into the deployment file, then: redkeep apply", line=line)
+        yield FindingDraft(tr("deployment"), tr("{versions} (INFO server)", versions=versions), fix)

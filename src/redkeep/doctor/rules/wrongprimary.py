@@ -9,6 +9,7 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.promotion import promote_by_hand
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import Address, NodeView
@@ -36,13 +37,17 @@ def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
         names = [n.name for n, _ in checkup.primaries]
         yield FindingDraft(
             listed(names),
-            f"{len(names)} primaries (INFO replication), but the deployment file has one",
+            tr("{count} primaries (INFO replication), but the deployment file has one", count=len(names)),
             (
-                f"{_key_counts(n for n, _ in checkup.primaries)}: check which primary clients use, "
-                "and save the data that only the others have",
+                tr(
+                    "{keys}: check which primary clients use, and save the data that only the others have",
+                    keys=_key_counts(n for n, _ in checkup.primaries),
+                ),
                 explain_command("wrong-primary"),
             ),
-            why="Clients might write to either primary. The one that later becomes a replica loses all its writes.",
+            why=tr(
+                "Clients might write to either primary. The one that later becomes a replica loses all its writes."
+            ),
         )
 
 
@@ -61,18 +66,27 @@ def _primaries_among_replicas(checkup: Checkup) -> Iterator[FindingDraft]:
         sentinels = [s for s, other_name, other in reports if other_name == name and other is primary]
         yield FindingDraft(
             server,
-            f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {name} at {primary} "
-            "(SENTINEL REPLICAS)",
+            tr(
+                "role master (INFO replication), but {sentinels} list it as a replica of {name} at {primary} "
+                "(SENTINEL REPLICAS)",
+                sentinels=listed(sentinels),
+                name=name,
+                primary=primary,
+            ),
             _replicaof_fix(checkup, checkup.by_name[server], primary),
-            why="Clients might write to this server. These writes are lost when it becomes a replica again. Sentinels "
-            "normally demote it within seconds. If it stays a primary, it is refusing their commands.",
+            why=tr(
+                "Clients might write to this server. These writes are lost when it becomes a replica again. Sentinels "
+                "normally demote it within seconds. If it stays a primary, it is refusing their commands."
+            ),
         )
 
 
 def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tuple[Node, str] | None:
     """Returns the correct primary and the evidence, or ``None`` if ``chain[0]`` already follows the correct primary."""
     if len(chain) > 2:
-        return chain[-1], f"follows a replica: {' -> '.join(n.name for n in chain)} (INFO replication)"
+        return chain[-1], tr(
+            "follows a replica: {chain} (INFO replication)", chain=" -> ".join(n.name for n in chain)
+        )
     monitored = {(entry.name, entry.address) for _, entry in checkup.monitored}
     if view.cluster or len(monitored) != 1:
         return None
@@ -82,7 +96,11 @@ def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tu
         return None
     if primary is not None and checkup.primary_of(expected) is primary:
         return None  # the Sentinels are wrong, which the rule sentinel-monitors-replica reports
-    return expected, f"follows {view.primary} (INFO replication), but the Sentinels monitor {expected}"
+    return expected, tr(
+        "follows {primary} (INFO replication), but the Sentinels monitor {expected}",
+        primary=view.primary,
+        expected=expected,
+    )
 
 
 def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Iterator[FindingDraft]:
@@ -97,12 +115,18 @@ def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Ite
         if node.name not in known and not view.cluster and not view.replicas:
             yield FindingDraft(
                 node.name,
-                f"it is a second primary besides {primary} (INFO replication). The Sentinels do not list it, but list "
-                f"{listed(gone)}, where nothing answers (SENTINEL REPLICAS)",
+                tr(
+                    "it is a second primary besides {primary} (INFO replication). The Sentinels do not list it, but list "
+                    "{gone}, where nothing answers (SENTINEL REPLICAS)",
+                    primary=primary,
+                    gone=listed(gone),
+                ),
                 _replicaof_fix(checkup, node, primary),
                 about=(node, *gone) if len(gone) == 1 else (node,),
-                why="It is probably the former primary at a new address, where the Sentinels cannot demote it. Clients "
-                "might write to either primary.",
+                why=tr(
+                    "It is probably the former primary at a new address, where the Sentinels cannot demote it. Clients "
+                    "might write to either primary."
+                ),
             )
 
 
@@ -124,7 +148,10 @@ def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> F
     monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
     choices = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
     fix: Fix = (
-        f"{_key_counts(replicas)}: choose the server with the newest data as primary, and save a copy of the others",
+        tr(
+            "{keys}: choose the server with the newest data as primary, and save a copy of the others",
+            keys=_key_counts(replicas),
+        ),
         explain_command("wrong-primary"),
     )
     if choices:
@@ -132,13 +159,19 @@ def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> F
             choices, key=lambda n: (n.live_view.offset if n.live_view else 0, n.name in monitored, n in loop)
         )
         others = [n for n in replicas if checkup.primary_of(n) is not new]
-        fix = ("make the server with the newest data the primary:", *promote_by_hand(checkup, new, others))
+        fix = (
+            tr("make the server with the newest data the primary:"),
+            *promote_by_hand(checkup, new, others),
+        )
     return FindingDraft(
         listed(loop),
-        f"replicates in a loop: {' -> '.join(n.name for n in (*loop, loop[0]))} (INFO replication)",
+        tr(
+            "replicates in a loop: {loop} (INFO replication)",
+            loop=" -> ".join(n.name for n in (*loop, loop[0])),
+        ),
         fix,
         about=replicas,
-        why="None of these servers is a primary, so all writes are refused (READONLY).",
+        why=tr("None of these servers is a primary, so all writes are refused (READONLY)."),
     )
 
 
@@ -146,7 +179,11 @@ def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node) -> Fix:
     """Returns the commands that make ``node`` a replica of ``wanted``, or only advice if ``node`` would lose data."""
     if lost := replicaof_risk(node, wanted):
         return (
-            f"first decide which data to keep: {lost}, and replication replaces all data on {node}",
+            tr(
+                "first decide which data to keep: {lost}, and replication replaces all data on {node}",
+                lost=lost,
+                node=node,
+            ),
             explain_command("wrong-primary"),
         )
     if wanted.cluster:
@@ -155,4 +192,4 @@ def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node) -> Fix:
 
 
 def _key_counts(nodes: Iterable[Node]) -> str:
-    return ", ".join(f"{node} {node.keys} keys" for node in nodes)
+    return ", ".join(tr("{node} {keys} keys", node=node, keys=node.keys) for node in nodes)

@@ -23,6 +23,8 @@ from redkeep.doctor.explain.figures.shape import (
     planned_shape,
 )
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 from redkeep.model.checkup import Node
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
@@ -69,9 +71,11 @@ def check_topic(topic: str) -> None:
     """Raises ``UsageError`` for a page that has nothing to compute."""
     if topic not in TOPICS:
         raise UsageError(
-            f"the page {topic!r} has no figures",
+            tr("the page {topic!r} has no figures", topic=topic),
             where="redkeep explain",
-            next=f"redkeep explain {topic}; pages with figures: {', '.join(TOPICS)}",
+            next=tr(
+                "redkeep explain {topic}; pages with figures: {topics}", topic=topic, topics=", ".join(TOPICS)
+            ),
         )
 
 
@@ -99,7 +103,7 @@ async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: A
         checkup, _ = await examine_adopted(spec, file, access)
         return _render(topic, _shape_of(checkup, spec.name), lang, drills)
     try:
-        shape, why = await _observe_managed(spec, file, approve), "not set up yet"
+        shape, why = await _observe_managed(spec, file, approve), tr("not set up yet")
     except UsageError:
         raise
     except RedkeepError as error:
@@ -123,8 +127,8 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
 def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
     shape = observed_shape(name, checkup.nodes)
     if shape is None:
-        what = "no server answered, so the figures cannot be computed"
-        raise RedkeepError(what, where=name, next="redkeep check shows why")
+        what = tr("no server answered, so the figures cannot be computed")
+        raise RedkeepError(what, where=name, next=tr("redkeep check shows why"))
     return shape
 
 
@@ -134,7 +138,7 @@ def _render(
     """``why`` is the reason why the deployment could not be observed. It is shown only for a planned deployment."""
     texts = sentences(lang)
     lines = tuple((item, texts[item.key].format(**item.values)) for item in figures(topic, shape, drills))
-    about = texts[f"about.{shape.source}"].format(name=shape.name, why=why, topic=topic)
+    about = texts[f"about.{shape.source}"].format(name=shape.name, why=translated(why, lang), topic=topic)
     return Figures(shape.source, texts["heading"], about, lines)
 
 
