@@ -11,7 +11,8 @@ from typing import get_args
 from redkeep.doctor.check import examine, raise_unreachable, without_wrong_guesses
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup, sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
+from redkeep.messages.translation import translated
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
@@ -28,7 +29,7 @@ from redkeep.planning.placing.networks import LOOPBACK
 from redkeep.planning.takeover import is_passwordless
 from redkeep.usecases.init import one_line, scalar
 
-_UNREADABLE = "could not be read. Write the value here, or redkeep apply sets the default"
+_UNREADABLE = tr("could not be read. Write the value here, or redkeep apply sets the default")
 #: A valid name of a deployment.
 _DEPLOYMENT_NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
 _COMMENT_COLUMN = 32
@@ -98,9 +99,13 @@ def _refuse_managed(checkup: Checkup) -> None:
             )
 
 
+def _comment(text: str) -> str:
+    return one_line(translated(text))
+
+
 def _line(key: str, value: str = "", comment: str = "") -> str:
     """Returns ``key: value   # comment``. Without a value, the whole line is a comment."""
-    comment = one_line(comment)
+    comment = _comment(comment)
     if not value:
         return f"# {key}: {comment}"
     text = f"{key}: {value}"
@@ -111,8 +116,8 @@ def _render(checkup: Checkup, *, can_take_over: bool) -> str:
     clustered = any(v.cluster for _, v in checkup.servers)
     mode = "cluster" if clustered else "sentinel" if checkup.sentinels else "standalone"
     parts = [
-        _HEADER.format(date=f"{checkup.time:%Y-%m-%d}", count=len(checkup.answering)),
-        _ADOPTED_LINE if can_take_over else _ONLY_OBSERVED_LINE,
+        translated(_HEADER).format(date=f"{checkup.time:%Y-%m-%d}", count=len(checkup.answering)),
+        translated(_ADOPTED_LINE if can_take_over else _ONLY_OBSERVED_LINE),
         *_topology_lines(checkup, mode),
         "",
         *_setting_lines(checkup),
@@ -123,16 +128,16 @@ def _render(checkup: Checkup, *, can_take_over: bool) -> str:
     return "\n".join(parts) + "\n"
 
 
-_HEADER = """\
+_HEADER = tr("""\
 # An existing deployment, as its servers described it on {date} (nodes that answered: {count}).
 # The password is not in here: set REDKEEP_PASSWORD, or you are asked for it.
-"""
+""")
 
 #: This text must be a single line, because ``redkeep apply`` removes that line from the file.
-_ADOPTED_LINE = (
+_ADOPTED_LINE = tr(
     "adopted: true    # not deployed by Redkeep. redkeep plan shows how apply would take the servers over\n"
 )
-_ONLY_OBSERVED_LINE = (
+_ONLY_OBSERVED_LINE = tr(
     "adopted: true    # not deployed by Redkeep, and cannot be taken over: redkeep plan says why\n"
 )
 
@@ -153,8 +158,12 @@ def _topology_lines(checkup: Checkup, mode: str) -> Iterable[str]:
     if cluster := next((v.cluster for _, v in checkup.servers if v.cluster), None):
         counts = replica_counts(cluster) or [0]
         yield _line("shards", str(len(counts)))
-    uneven = f"not the same everywhere: {min(counts)} to {max(counts)}" if len(set(counts)) > 1 else ""
-    yield _line("replicas", str(max(counts)), uneven or "of each primary")
+    uneven = (
+        tr("not the same everywhere: {fewest} to {most}", fewest=min(counts), most=max(counts))
+        if len(set(counts)) > 1
+        else ""
+    )
+    yield _line("replicas", str(max(counts)), uneven or tr("of each primary"))
     ports = [n.address.port for n in _cluster_members(checkup)] or [
         n.address.port for n, _ in checkup.servers
     ]
@@ -163,20 +172,24 @@ def _topology_lines(checkup: Checkup, mode: str) -> Iterable[str]:
         yield _line("sentinels", str(max((_sentinel_count(checkup, g) for g in groups), default=0)))
         yield _port_line("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
         if any((visit := checkup.visit(n)) and visit.allows_anonymous for n, _ in checkup.sentinels):
-            yield _line("sentinel_auth", "none", "applications send no password to the Sentinels")
+            yield _line("sentinel_auth", "none", tr("applications send no password to the Sentinels"))
     hosts = _hosts(checkup)
     needed = max(max(counts) + 1, len(checkup.sentinels), 3 if mode == "cluster" else 1)
     if 0 < len(hosts) < needed:
         yield _line(
-            "accept_risk", "true", "too few hosts to survive the loss of one. Add hosts after the takeover"
+            "accept_risk",
+            "true",
+            tr("too few hosts to survive the loss of one. Add hosts after the takeover"),
         )
     if checkup.servers and all(is_passwordless(v) for _, v in checkup.servers):
         inside = [in_cluster or address for address, in_cluster in hosts.items()] or [LOOPBACK]
         ranges = [LOOPBACK if is_loopback(a) else _is_ip(a) and private_range(a) for a in inside]
         if all(ranges):
-            yield _line("auth", "none", "applications send no password")
+            yield _line("auth", "none", tr("applications send no password"))
             listing = ", ".join(scalar(str(r)) for r in dict.fromkeys(ranges))
-            yield _line("allow_from", f"[{listing}]", "check that this has all applications, and narrow it")
+            yield _line(
+                "allow_from", f"[{listing}]", tr("check that this has all applications, and narrow it")
+            )
 
 
 def _sentinel_count(checkup: Checkup, group: SentinelGroup) -> int:
@@ -207,8 +220,8 @@ def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
 
 def _port_line(key: str, ports: list[int]) -> str:
     if not ports:
-        return _line(key, comment="none was seen")
-    return _line(key, str(min(ports)), f"up to {max(ports)}" if len(set(ports)) > 1 else "")
+        return _line(key, comment=tr("none was seen"))
+    return _line(key, str(min(ports)), tr("up to {port}", port=max(ports)) if len(set(ports)) > 1 else "")
 
 
 def _engine_line(checkup: Checkup) -> str:
@@ -219,28 +232,39 @@ def _engine_line(checkup: Checkup) -> str:
     others = ", ".join(f"{f} {v}" for f, v in engines if (f, v) != (flavor, version))
     package = next((n.process.package for n, _ in nodes if n.process and n.process.package), None)
     program = next((v.info.get("executable", "") for _, v in nodes if v.info.get("executable")), "")
-    other_engines = f"; some servers run {others}" if others else ""
+    other_engines = tr("; some servers run {others}", others=others) if others else ""
     if not all(v.engine.supports(Capability.SENTINEL_ACL) for _, v in nodes):
         return _line(
-            "engine", comment=f"{flavor} {version} is too old to keep. redkeep plan shows its successor"
+            "engine",
+            comment=tr(
+                "{flavor} {version} is too old to keep. redkeep plan shows its successor",
+                flavor=flavor,
+                version=version,
+            ),
         )
     if package is None and not program.startswith("/usr/bin/"):
         # A server that was found in PATH reports its working folder here, and services cannot read home folders.
         if not re.fullmatch(r"/(?!root/|home/|tmp/).*/(bin|src)/[^/]+", program):
-            comment = f"the servers run {version}{other_engines}"
+            comment = tr(
+                "the servers run {version}{other_engines}", version=version, other_engines=other_engines
+            )
             return _line("engine", f"{{flavor: {flavor}}}", comment)
         value = f"{{flavor: {flavor}, source: binary, version: {scalar(version)}, path: {scalar(program)}}}"
-        return _line("engine", value, f"the binary that the servers report{other_engines}")
+        return _line(
+            "engine",
+            value,
+            tr("the binary that the servers report{other_engines}", other_engines=other_engines),
+        )
     label = f"{package.name} {package.version}" if package else version
-    return _line("engine", f"{{flavor: {flavor}, source: package}}", f"{label}{other_engines}")
+    return _line("engine", f"{{flavor: {flavor}, source: package}}", label + other_engines)
 
 
 def _setting_lines(checkup: Checkup) -> Iterable[str]:
     memory = _shared_value(checkup, "maxmemory")
     if number(memory) >= 1024**2:
-        yield _line("maxmemory", str(number(memory)), "bytes, of each node")
+        yield _line("maxmemory", str(number(memory)), tr("bytes, of each node"))
     else:
-        yield _line("maxmemory", comment=_why_unset(checkup, "maxmemory", "no limit is set"))
+        yield _line("maxmemory", comment=_why_unset(checkup, "maxmemory", tr("no limit is set")))
     eviction = _shared_value(checkup, "maxmemory-policy")
     if eviction in get_args(Eviction):
         yield _line("eviction", str(eviction))
@@ -269,7 +293,7 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
     settings = {n.setting(setting) for n, _ in checkup.servers}
     values = sorted(value for value in settings if value is not None)
     if len(values) > 1:
-        return f"differs between the servers: {', '.join(values[:4])}"
+        return tr("differs between the servers: {values}", values=", ".join(values[:4]))
     return _UNREADABLE if None in settings or not settings else otherwise
 
 
@@ -281,7 +305,11 @@ def _persistence_line(checkup: Checkup) -> str:
     if not counts:
         return _line("persistence", comment=_UNREADABLE)
     (most_common, _), *others = counts.most_common()
-    return _line("persistence", most_common, f"some have {', '.join(o for o, _ in others)}" if others else "")
+    return _line(
+        "persistence",
+        most_common,
+        tr("some have {others}", others=", ".join(o for o, _ in others)) if others else "",
+    )
 
 
 def _failover_line(checkup: Checkup, mode: str) -> str:
@@ -294,8 +322,13 @@ def _failover_line(checkup: Checkup, mode: str) -> str:
         values = {value for e in entries if (value := e.settings.get(setting))}
     # The deployment file accepts only times in this range.
     if len(values) == 1 and 200 <= (milliseconds := number(min(values))) <= 600_000:
-        return _line("failover", str(milliseconds), f"milliseconds: {setting}")
-    return _line("failover", comment=f"{setting} is {', '.join(sorted(values)) or 'not known'}")
+        return _line("failover", str(milliseconds), tr("milliseconds: {setting}", setting=setting))
+    return _line(
+        "failover",
+        comment=tr(
+            "{setting} is {values}", setting=setting, values=", ".join(sorted(values)) or tr("not known")
+        ),
+    )
 
 
 def _hosts(checkup: Checkup) -> dict[str, str]:
@@ -322,12 +355,22 @@ def _host_lines(checkup: Checkup) -> Iterable[str]:
     addresses = _hosts(checkup)
     if not addresses:
         yield "clients: private"
-        yield "# local: the servers listen only on 127.0.0.1, and no host can be added. Otherwise: init --from HOST_ADDRESS"
+        yield translated(
+            tr(
+                "# local: the servers listen only on 127.0.0.1, and no host can be added. Otherwise: "
+                "init --from HOST_ADDRESS"
+            )
+        )
         yield "hosts: [local]"
         return
     yield f"clients: {'public' if all(is_public(b or a) for a, b in addresses.items()) else 'private'}"
     yield ""
-    yield "# Check each ssh login: apply needs root or sudo there. Add zone: CLOUD/ZONE to hosts that can fail together."
+    yield translated(
+        tr(
+            "# Check each ssh login: apply needs root or sudo there. Add zone: CLOUD/ZONE to hosts "
+            "that can fail together."
+        )
+    )
     yield "hosts:"
     for index, (address, private) in enumerate(addresses.items(), start=1):
         yield f"  - {{name: h{index}, {_host_fields(address, private)}}}"
@@ -335,15 +378,20 @@ def _host_lines(checkup: Checkup) -> Iterable[str]:
         if isinstance(node.view, Unreachable) and not _cluster_members(checkup):
             visit = checkup.visit(node)
             reason = (visit.login_detail if visit else "") or node.view.reason
-            yield f"  # {one_line(node.name)} could not be examined: {one_line(reason)}"
+            text = tr("{node} could not be examined: {reason}", node=node.name, reason=reason)
+            yield f"  # {_comment(text)}"
     unreachable: dict[str, dict[str, None]] = {}  # host -> its unreachable other addresses, as an ordered set
     for alias, name in checkup.aliases.items():
         node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(alias)
         if not (visit and visit.connects):
             unreachable.setdefault(node.host, {})[alias.host] = None
     for host, announced in unreachable.items():
-        text = f"{host} also announces {' and '.join(announced)} (not reachable from here; check the address)"
-        yield f"  # {one_line(text)}"
+        text = tr(
+            "{host} also announces {addresses} (not reachable from here; check the address)",
+            host=host,
+            addresses=joined(" " + tr("and") + " ", announced),
+        )
+        yield f"  # {_comment(text)}"
 
 
 def _is_ip(address: str) -> bool:

@@ -100,7 +100,8 @@ def _mixed_tls(checkup: Checkup) -> Iterator[FindingDraft]:
             ),
             tr(
                 "set tls-port and certificates from one CA on every server. Close the plain port (set "
-                "port to 0) only when all applications, replicas and Sentinels use the TLS port. In a Cluster, never close it"
+                "port to 0) only when all applications, replicas and Sentinels use the TLS port. "
+                "In a Cluster, never close it"
             ),
             why=tr(
                 "A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
