@@ -86,6 +86,16 @@ tr("but found another document")
 tr("control characters are not allowed")
 tr("String should have at least 1 character")
 
+# The purposes of inbound rules, the kinds of failures, and the outcomes of probes, in plans.
+tr("applications")
+tr("applications (allow_from)")
+tr("replication and Sentinels")
+tr("Cluster bus")
+tr("cloud")
+tr("bus")
+tr("timeout")
+tr("untried")
+
 # Events of model/serverlog.py whose reason was not logged.
 tr("cannot save its data")
 tr("cannot write its append-only file")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from redkeep.messages import tr
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired, DesiredNode
@@ -38,7 +39,12 @@ def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str,
     if desired.spec.mode != "standalone":
         return ()
     return (
-        f"applications must write to {_client_address(desired.node(primary))} ({primary}), not to {former}",
+        tr(
+            "applications must write to {address} ({primary}), not to {former}",
+            address=_client_address(desired.node(primary)),
+            primary=primary,
+            former=former,
+        ),
     )
 
 
@@ -58,7 +64,12 @@ def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
         settings = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
         before = next((view.config[n] for n in settings if view.config.get(n)), recorded.get(node.host))
         if before and before != _client_address(node).host:
-            yield f"{node.name} is now at {_client_address(node)}, no longer at {Address(before, node.port)}"
+            yield tr(
+                "{node} is now at {address}, no longer at {before}",
+                node=node.name,
+                address=_client_address(node),
+                before=Address(before, node.port),
+            )
 
 
 def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
@@ -69,9 +80,14 @@ def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
     staying = desired.sentinels if seeds_are_sentinels else desired.servers
     leaving = [n for n in desired.leaving if n.sentinel == seeds_are_sentinels and observed.views.get(n.name)]
     if leaving and not any(observed.views.get(n.name) for n in staying):
-        what = "Sentinel" if seeds_are_sentinels else "Cluster node"
         addresses = ", ".join(str(_client_address(n)) for n in staying)
-        yield f"every {what} that applications connect to is removed. New addresses: {addresses}"
+        if seeds_are_sentinels:
+            text = tr("every Sentinel that applications connect to is removed. New addresses: {addresses}")
+        else:
+            text = tr(
+                "every Cluster node that applications connect to is removed. New addresses: {addresses}"
+            )
+        yield text.format(addresses=addresses)
 
 
 def new_seeds_note(desired: Desired, observed: Observed) -> str:
@@ -80,9 +96,10 @@ def new_seeds_note(desired: Desired, observed: Observed) -> str:
     known_hosts = {n.host for n in seeds if n.name in observed.views}
     if desired.spec.mode == "standalone" or len(known_hosts) != 1 or {n.host for n in seeds} == known_hosts:
         return ""
-    return (
-        f"applications keep working, but they find the deployment only through {min(known_hosts)}. After this "
-        "change, give them the addresses of the other hosts too: redkeep url"
+    return tr(
+        "applications keep working, but they find the deployment only through {host}. After this "
+        "change, give them the addresses of the other hosts too: redkeep url",
+        host=min(known_hosts),
     )
 
 
@@ -98,13 +115,18 @@ def _lost_rights(
         revoked = revoked_rights(APP, node.acl, view.acl, view.engine)
         passwords = {word for word in revoked if word.startswith("#")}
         if "nopass" in revoked:
-            yield "applications must send the password: redkeep url --reveal"
+            yield tr("applications must send the password: redkeep url --reveal")
         elif passwords and needs_no_password(APP, node.acl):
-            yield "applications must not send a password any more"
+            yield tr("applications must not send a password any more")
         elif passwords and "app" not in rotating:
-            yield "a current password will be refused. Show the valid password: redkeep url --reveal"
+            yield tr("a current password will be refused. Show the valid password: redkeep url --reveal")
         if rights := sorted(revoked - passwords - {"nopass"}):
-            yield f"the user {APP} loses rights that it has on {node.name}: {' '.join(rights)}"
+            yield tr(
+                "the user {user} loses rights that it has on {node}: {rights}",
+                user=APP,
+                node=node.name,
+                rights=" ".join(rights),
+            )
 
 
 def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
@@ -114,8 +136,14 @@ def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
             continue
         port = view.config.get("port", "0")
         if port not in ("0", node.settings["port"]):
-            yield f"{node.name} closes port {port}"
+            yield tr("{node} closes port {port}", node=node.name, port=port)
         name = "notify-keyspace-events"
         before, after = view.config.get(name, ""), node.settings[name]
         if event_flags(before) - event_flags(after):
-            yield f"{node.name} sends fewer keyspace events ({name} {before} -> {after or '(empty)'})"
+            yield tr(
+                "{node} sends fewer keyspace events ({name} {before} -> {after})",
+                node=node.name,
+                name=name,
+                before=before,
+                after=after or tr("(empty)"),
+            )

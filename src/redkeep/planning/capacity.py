@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from math import ceil
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.sizes import format_size, human
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -36,8 +37,16 @@ class MemoryOverflow(Value):
         return self.eviction_policy != "noeviction"
 
     def __str__(self) -> str:
-        addition = f" and would get about {human(self.incoming)} more" if self.incoming else ""
-        return f"{self.node} has {human(self.used)}{addition}, with maxmemory {format_size(self.limit)}"
+        addition = (
+            tr(" and would get about {incoming} more", incoming=human(self.incoming)) if self.incoming else ""
+        )
+        return tr(
+            "{node} has {used}{addition}, with maxmemory {limit}",
+            node=self.node,
+            used=human(self.used),
+            addition=addition,
+            limit=format_size(self.limit),
+        )
 
 
 def memory_overflows(
@@ -83,9 +92,16 @@ def check_keys_fit(overflows: Iterable[MemoryOverflow], *, where: str, instead: 
         # Add 20 % headroom and round up to MiB, in the notation of the deployment file.
         suggested = f"{ceil(needed * 6 / 5 / 1024**2)}MiB"
         raise RefusedError(
-            f"the keys would not fit: {'; '.join(map(str, full))}; without eviction, writes are refused there",
+            tr(
+                "the keys would not fit: {full}; without eviction, writes are refused there",
+                full="; ".join(map(str, full)),
+            ),
             where=where,
-            next=f"set maxmemory: {suggested} or more, or {instead}; nothing was changed",
+            next=tr(
+                "set maxmemory: {suggested} or more, or {instead}; nothing was changed",
+                suggested=suggested,
+                instead=instead,
+            ),
         )
 
 
@@ -95,7 +111,11 @@ def eviction_risk(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
     if not evicting:
         return None
     return RefusedError(
-        f"keys would be evicted ({evicting[0].eviction_policy}), because they do not fit: {'; '.join(map(str, evicting))}",
+        tr(
+            "keys would be evicted ({eviction_policy}), because they do not fit: {evicting}",
+            eviction_policy=evicting[0].eviction_policy,
+            evicting="; ".join(map(str, evicting)),
+        ),
         where=", ".join(o.node for o in evicting),
-        next="raise maxmemory, or write accept_risk: true into the deployment file to allow the eviction",
+        next=tr("raise maxmemory, or write accept_risk: true into the deployment file to allow the eviction"),
     )

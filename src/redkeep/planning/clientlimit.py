@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
+from redkeep.messages import tr
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed, Unreachable
@@ -34,7 +35,12 @@ def client_counts(node: DesiredNode, reason: str, addresses: Iterable[str]) -> t
 def describe_top_client(view: Unreachable) -> str:
     """Returns a text such as ``10.0.0.5 holds 9950 of 10000 connections``."""
     (address, count), *_ = view.client_counts
-    return f"{address} holds {count} of {sum(n for _, n in view.client_counts)} connections"
+    return tr(
+        "{address} holds {count} of {total} connections",
+        address=address,
+        count=count,
+        total=sum(n for _, n in view.client_counts),
+    )
 
 
 def full_servers(nodes: Mapping[str, object]) -> Iterator[tuple[str, Unreachable]]:
@@ -44,5 +50,8 @@ def full_servers(nodes: Mapping[str, object]) -> Iterator[tuple[str, Unreachable
 def close_connection_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields steps that disconnect the client address with the most connections. Our own servers stay connected."""
     for name, view in full_servers(observed.nodes):
-        why = f"it accepts no new client: {describe_top_client(view)}. Redkeep closes its connections; it can reconnect"
+        why = tr(
+            "it accepts no new client: {top}. Redkeep closes its connections; it can reconnect",
+            top=describe_top_client(view),
+        )
         yield desired.node(name).step("clients", "close-connections", why, address=view.client_counts[0][0])

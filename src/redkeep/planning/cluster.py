@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.slots import SLOTS, even_shares, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView, Observed
@@ -26,7 +27,12 @@ def cluster_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     if all(n.name in views or is_removed(n, observed) for n in desired.leaving):
         yield from _assign_slot_steps(desired, views, down)
     if not _is_formed(desired, views, down):
-        yield Step("meet", "meet", "", why=f"not all of the {len(desired.servers)} nodes know each other")
+        yield Step(
+            "meet",
+            "meet",
+            "",
+            why=tr("not all of the {count} nodes know each other", count=len(desired.servers)),
+        )
     yield from _replicate_steps(desired, views, down)
     yield from _forget_stale_steps(desired, views, down)
 
@@ -102,7 +108,7 @@ def _assign_slot_steps(
         if node.initial_role != "primary" or not _is_unassigned(views.get(node.name)) or node.name in down:
             continue
         if share := to_ranges(slot for slot in shares[node.shard] if slot not in owned):
-            why = "no node has these hash slots"
+            why = tr("no node has these hash slots")
             yield node.step("slots", "assign-slots", why, slots=share, epoch=node.shard + 1)
 
 
@@ -114,7 +120,7 @@ def _replicate_steps(
     for node in desired.servers:
         primary = primaries[node.shard]
         if _is_unassigned(views.get(node.name)) and node.name not in down and node.name != primary:
-            why = f"shard {node.shard + 1} needs another replica"
+            why = tr("shard {shard} needs another replica", shard=node.shard + 1)
             yield node.step("replicate", "replicate", why, primary=primary)
 
 
@@ -160,7 +166,7 @@ def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[
     entries = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}
     for entry in entries.values():
         if desired.at(entry.address) is None and not entry.slots:
-            yield forget_step(entry.id, f"{entry.address} was removed, and joined again")
+            yield forget_step(entry.id, tr("{address} was removed, and joined again", address=entry.address))
 
 
 def _forget_stale_steps(
@@ -184,5 +190,9 @@ def _forget_stale_steps(
             if lost_its_address or (node and node.name in not_down):
                 stale[n.id] = n
     for entry in stale.values():
-        what = f"an old node ID of {entry.address}" if entry.address.port else f"node {entry.id[:8]}"
-        yield forget_step(entry.id, f"{what} is gone, but other nodes still list it")
+        what = (
+            tr("an old node ID of {address}", address=entry.address)
+            if entry.address.port
+            else tr("node {node}", node=entry.id[:8])
+        )
+        yield forget_step(entry.id, tr("{what} is gone, but other nodes still list it", what=what))

@@ -12,6 +12,7 @@ import stat
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.finding import Finding
 from redkeep.model.health import APPLY
@@ -52,7 +53,11 @@ def move_target(node: DesiredNode, observed: Observed) -> str:
 
 def move_reason(node: DesiredNode, observed: Observed) -> str:
     target, place = move_target(node, observed), _place(node, observed)
-    return f"its data moves from {place.path} to {target}" if target and place else ""
+    return (
+        tr("its data moves from {path} to {target}", path=place.path, target=target)
+        if target and place
+        else ""
+    )
 
 
 def missing_disk(node: DesiredNode, observed: Observed) -> str:
@@ -62,7 +67,13 @@ def missing_disk(node: DesiredNode, observed: Observed) -> str:
 
 
 def missing_disk_text(node: DesiredNode, disk: str) -> str:
-    return f"its data disk is not mounted at {disk}. On {node.host}: mount {shlex.quote(disk)}. Then: {APPLY}"
+    return tr(
+        "its data disk is not mounted at {disk}. On {host}: mount {quoted_disk}. Then: {command}",
+        disk=disk,
+        host=node.host,
+        quoted_disk=shlex.quote(disk),
+        command=APPLY,
+    )
 
 
 def check_data_disks(desired: Desired, observed: Observed) -> None:
@@ -74,10 +85,14 @@ def check_data_disks(desired: Desired, observed: Observed) -> None:
         if disk := missing_disk(node, observed):
             forget = f"rm {node.paths.data} {node.paths.folder}/disk"
             raise RefusedError(
-                f"the data disk of {node.name} is not mounted",
+                tr("the data disk of {node} is not mounted", node=node.name),
                 where=f"{node.host}: {disk}",
-                next=f"on that host: mount {shlex.quote(disk)}. Then run redkeep apply again. "
-                f"If that disk and its data are gone for good, run there instead: {forget}",
+                next=tr(
+                    "on that host: mount {disk}. Then run redkeep apply again. "
+                    "If that disk and its data are gone for good, run there instead: {forget}",
+                    disk=shlex.quote(disk),
+                    forget=forget,
+                ),
             )
         is_new = node.paths.name not in facts.data_places
         if facts.data_dir and (is_new or move_target(node, observed)):
@@ -86,34 +101,46 @@ def check_data_disks(desired: Desired, observed: Observed) -> None:
 
 def _check_target(node: DesiredNode, data_dir: DataDir, own_user: bool) -> None:
     def refuse(what: str, path: str, fix: str) -> RefusedError:
-        return RefusedError(what, where=f"{node.host}: {path}", next=f"{fix}; nothing was changed")
+        return RefusedError(
+            what, where=f"{node.host}: {path}", next=tr("{fix}; nothing was changed", fix=fix)
+        )
 
     if unmounted := [path for path in data_dir.mounted_at_boot if len(path) > len(data_dir.mount)]:
-        what = "the disk of data_dir is not mounted, so the data would go to another disk"
-        raise refuse(what, unmounted[-1], f"on that host, run mount {shlex.quote(unmounted[-1])}")
+        what = tr("the disk of data_dir is not mounted, so the data would go to another disk")
+        raise refuse(
+            what,
+            unmounted[-1],
+            tr("on that host, run mount {unmounted}", unmounted=shlex.quote(unmounted[-1])),
+        )
     if str(node.port) in data_dir.used:
-        what = f"data_dir has files of an earlier server, where the data of {node.name} would go"
-        raise refuse(what, data_dir.data_of(node.port), "rename that folder, or choose another data_dir")
+        what = tr(
+            "data_dir has files of an earlier server, where the data of {node} would go", node=node.name
+        )
+        raise refuse(what, data_dir.data_of(node.port), tr("rename that folder, or choose another data_dir"))
     for folder in data_dir.folders:
         path = shlex.quote(folder.path)
         if not stat.S_ISDIR(folder.mode):
-            raise refuse("data_dir is not a folder", folder.path, "choose another data_dir")
+            raise refuse(tr("data_dir is not a folder"), folder.path, tr("choose another data_dir"))
         if not own_user:
             continue
         if not folder.mode & stat.S_IXOTH:
-            what = "the servers' user may not pass through a folder of data_dir"
-            raise refuse(what, folder.path, f"on that host, run chmod o+x {path}")
+            what = tr("the servers' user may not pass through a folder of data_dir")
+            raise refuse(what, folder.path, tr("on that host, run chmod o+x {path}", path=path))
         # Root works in this folder, so the servers' user must not be able to replace it with a link.
         is_root = folder.path == data_dir.root
         if is_root and folder.uid:
             raise refuse(
-                "this folder of data_dir must belong to root",
+                tr("this folder of data_dir must belong to root"),
                 folder.path,
-                f"on that host, run chown root {path}",
+                tr("on that host, run chown root {path}", path=path),
             )
         if folder.mode & stat.S_IWOTH and (is_root or not folder.mode & stat.S_ISVTX):
-            what = "every user of the host could replace the data in data_dir"
-            raise refuse(what, folder.path, f"on that host, run chmod {'o-w' if is_root else '+t'} {path}")
+            what = tr("every user of the host could replace the data in data_dir")
+            raise refuse(
+                what,
+                folder.path,
+                tr("on that host, run chmod {mode} {path}", mode="o-w" if is_root else "+t", path=path),
+            )
 
 
 def data_disk_findings(desired: Desired, observed: Observed) -> Iterator[Finding]:
@@ -130,11 +157,11 @@ def _disk_finding(host: str, facts: HostFacts) -> Finding | None:
     if data_dir is None or data_dir.mount in data_dir.mounted_at_boot:
         return None
     if data_dir.mount == "/":
-        evidence = f"{data_dir.root} is on the system disk"
-        why = "no other disk is mounted there, and one that is mounted later would hide the data"
-        fix = "if the host has a data disk, mount it first, and add it to /etc/fstab"
+        evidence = tr("{root} is on the system disk", root=data_dir.root)
+        why = tr("no other disk is mounted there, and one that is mounted later would hide the data")
+        fix = tr("if the host has a data disk, mount it first, and add it to /etc/fstab")
     else:
-        evidence = f"the disk at {data_dir.mount} is not in /etc/fstab"
-        why = "after a reboot, the servers do not start until it is mounted"
-        fix = "add the disk to /etc/fstab"
+        evidence = tr("the disk at {mount} is not in /etc/fstab", mount=data_dir.mount)
+        why = tr("after a reboot, the servers do not start until it is mounted")
+        fix = tr("add the disk to /etc/fstab")
     return Finding("preflight-data-disk", "warning", host, evidence, why, fix)

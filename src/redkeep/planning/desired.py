@@ -7,6 +7,7 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.files import RemoteFile
@@ -113,8 +114,12 @@ class Desired(Value):
         if len(matches) == 1:
             return matches[0]
         names = ", ".join(n.name for n in (matches or self.servers)[:6])
-        what = f"{name} has {len(matches)} servers" if matches else f"no such node: {name}"
-        raise UsageError(what, where=where, next=f"choose one of: {names}")
+        what = (
+            tr("{name} has {count} servers", name=name, count=len(matches))
+            if matches
+            else tr("no such node: {name}", name=name)
+        )
+        raise UsageError(what, where=where, next=tr("choose one of: {names}", names=names))
 
     def on(self, host: str) -> tuple[DesiredNode, ...]:
         return tuple(n for n in self.nodes if n.host == host)

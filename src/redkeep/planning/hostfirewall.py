@@ -9,7 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from redkeep.model.finding import Finding, listed
+from redkeep.messages import tr
+from redkeep.model.finding import Finding, all_of, listed
 from redkeep.model.hostfirewall import FirewallRule, HostFirewall, Opening, Zone, contains
 from redkeep.model.plan import Step
 from redkeep.model.slots import SlotRange, to_ranges
@@ -58,10 +59,16 @@ def firewall_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Ports are opened before any node starts, and closed after all other steps."""
     for host in desired.hosts:
         now = firewall_changes(desired, observed, host)
-        if why := "; ".join(f"{c.kind}: allow {describe(c.to_open)}" for c in now if c.to_open):
+        if why := "; ".join(
+            tr("{kind}: allow {rules}", kind=c.kind, rules=describe(c.to_open)) for c in now if c.to_open
+        ):
             yield Step("open", "open-ports", host, why=why)
         later = firewall_changes(desired.final, observed, host) if desired.final else now
-        if why := "; ".join(f"{c.kind}: no longer allow {describe(c.to_close)}" for c in later if c.to_close):
+        if why := "; ".join(
+            tr("{kind}: no longer allow {rules}", kind=c.kind, rules=describe(c.to_close))
+            for c in later
+            if c.to_close
+        ):
             yield Step("close", "close-ports", host, why=why)
 
 
@@ -73,8 +80,9 @@ def describe(rules: Iterable[PortRule]) -> str:
     sources: dict[tuple[str, str], list[str]] = defaultdict(list)
     for (zone, source), spans in ports.items():
         sources[zone, ", ".join(spans)].append(_source_text(source))
-    return " and ".join(
-        f"{spans} from {', '.join(names)}" + (f" (zone {zone})" if zone else "")
+    return all_of(
+        tr("{spans} from {names}", spans=spans, names=", ".join(names))
+        + (tr(" (zone {zone})", zone=zone) if zone else "")
         for (zone, spans), names in sources.items()
     )
 
@@ -90,9 +98,15 @@ def ban_findings(desired: Desired, observed: Observed) -> Iterator[Finding]:
                     rule="preflight-host-firewall",
                     severity="error",
                     subject=host,
-                    evidence=f"{changes.kind} blocks port {ports} for {sources} with the rule `{rule}`",
-                    why="Redkeep does not change or override your own firewall rules",
-                    fix=f"delete that rule on {host}, then run redkeep apply",
+                    evidence=tr(
+                        "{kind} blocks port {ports} for {sources} with the rule `{rule}`",
+                        kind=changes.kind,
+                        ports=ports,
+                        sources=sources,
+                        rule=rule,
+                    ),
+                    why=tr("Redkeep does not change or override your own firewall rules"),
+                    fix=tr("delete that rule on {host}, then run redkeep apply", host=host),
                 )
 
 
@@ -103,19 +117,27 @@ def firewall_notes(desired: Desired, observed: Observed) -> Iterator[str]:
         ports = ", ".join(map(str, to_ranges(opening.port for opening in openings)))
         for firewall in facts.firewalls if ports else ():
             if not firewall.zones:
-                yield f"{host}: Redkeep cannot open ports in its {firewall.kind} rules. They must allow TCP {ports}"
+                yield tr(
+                    "{host}: Redkeep cannot open ports in its {kind} rules. They must allow TCP {ports}",
+                    host=host,
+                    kind=firewall.kind,
+                    ports=ports,
+                )
         for changes in firewall_changes(desired, observed, host):
             if changes.left_to_owner:
                 ports = ", ".join(map(str, to_ranges(changes.left_to_owner)))
-                yield (
-                    f"{host}: your own {changes.kind} rules decide which applications reach port {ports}. To let "
-                    "others in, set allow_from"
+                yield tr(
+                    "{host}: your own {kind} rules decide which applications reach port {ports}. To let "
+                    "others in, set allow_from",
+                    host=host,
+                    kind=changes.kind,
+                    ports=ports,
                 )
 
 
 def _source_text(source: str) -> str:
     if source.endswith("/0"):
-        return "any address"
+        return tr("any address")
     return source.removesuffix("/128" if ":" in source else "/32")
 
 
@@ -176,7 +198,14 @@ def _zones_for(firewall: HostFirewall, source: str, interfaces: set[str]) -> lis
         if any(contains(bound, source) for bound in zone.sources):
             if zone.name in _BANNING_ZONES:
                 return [
-                    Zone(zone.name, (FirewallRule(source, (), False, ban=f"source in the zone {zone.name}"),))
+                    Zone(
+                        zone.name,
+                        (
+                            FirewallRule(
+                                source, (), False, ban=tr("source in the zone {zone}", zone=zone.name)
+                            ),
+                        ),
+                    )
                 ]
             return [zone]
     names = {

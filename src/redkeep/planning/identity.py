@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any
 
 from redkeep.errors import DamagedRecord, RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.formats import Document, Format
 from redkeep.model.privateranges import is_private
@@ -40,8 +41,8 @@ def _from_format_0(record: Document) -> Document:
 
 
 IDENTITY = Format(
-    "the list of members",
-    "rename the file to identity.damaged, then redkeep apply",
+    tr("the list of members"),
+    tr("rename the file to identity.damaged, then redkeep apply"),
     migrations={0: _from_format_0},
     is_format_0=lambda record: "engine" in record,
 )
@@ -337,10 +338,16 @@ def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:
     for host, identity in identities(observed.hosts).items():
         if identity.id != wanted.id:
             raise RefusedError(
-                f"the folder of {wanted.name} on this host belongs to another deployment of that name",
+                tr(
+                    "the folder of {deployment} on this host belongs to another deployment of that name",
+                    deployment=wanted.name,
+                ),
                 where=f"{host}: {desired.hosts[host].layout.base} ({identity.id})",
-                next="choose another name in the file. Or, if .redkeep/ is left from a deployment that no longer exists: "
-                f"mv .redkeep/{wanted.name} .redkeep/{wanted.name}.old",
+                next=tr(
+                    "choose another name in the file. Or, if .redkeep/ is left from a deployment that no longer exists: "
+                    "mv .redkeep/{deployment} .redkeep/{deployment}.old",
+                    deployment=wanted.name,
+                ),
             )
 
 
@@ -362,9 +369,12 @@ def require_applied(observed: Observed, purpose: str) -> None:
     """Raises ``RefusedError`` if a host is still set up as format 0 did it: with other scripts and fewer ACL users."""
     if hosts := [host for host, identity in identities(observed.hosts).items() if not identity.serial]:
         raise RefusedError(
-            f"an older Redkeep set up this deployment, and {purpose} needs the hosts to be updated first",
+            tr(
+                "an older Redkeep set up this deployment, and {purpose} needs the hosts to be updated first",
+                purpose=purpose,
+            ),
             where=", ".join(hosts),
-            next="redkeep apply, then run the command again",
+            next=tr("redkeep apply, then run the command again"),
         )
 
 
@@ -385,16 +395,23 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
                 unit in facts.enabled_units or facts.services.get(unit) == "active" for unit in units
             ):
                 raise RefusedError(
-                    f"the servers of {wanted.name} on this host were released (redkeep release), "
-                    "and their passwords are not on this computer",
+                    tr(
+                        "the servers of {deployment} on this host were released (redkeep release), "
+                        "and their passwords are not on this computer",
+                        deployment=wanted.name,
+                    ),
                     where=f"{host}: {unknown}",
-                    next="copy the deployment file and the folder .redkeep from the computer that ran redkeep release, then "
-                    "redkeep apply. Do not move the data: these servers use it",
+                    next=tr(
+                        "copy the deployment file and the folder .redkeep from the computer that ran redkeep release, then "
+                        "redkeep apply. Do not move the data: these servers use it"
+                    ),
                 )
             raise RefusedError(
-                "this host has server data that this deployment did not create",
+                tr("this host has server data that this deployment did not create"),
                 where=f"{host}: {unknown}",
-                next="choose another name in the deployment file, or move the data away; nothing was changed",
+                next=tr(
+                    "choose another name in the deployment file, or move the data away; nothing was changed"
+                ),
             )
     if not any(observed.facts[host].started_folders for host in records):
         return  # nothing runs yet, so any change is allowed
@@ -426,31 +443,38 @@ def _check_ports(desired: Desired, stored: tuple[int, int]) -> None:
         wanted = getattr(desired.spec, key)
         if nodes and before != wanted:
             raise _unsupported(
-                f"{key} changed from {before} to {wanted}", nodes[0].host, f"put {key}: {before} back"
+                tr("{key} changed from {before} to {wanted}", key=key, before=before, wanted=wanted),
+                nodes[0].host,
+                tr("put {key}: {before} back", key=key, before=before),
             )
 
 
 def _check_change(host: str, old: Identity, new: Identity) -> None:
     if old.mode != new.mode:
         raise _unsupported(
-            f"the mode changed from {old.mode} to {new.mode}",
+            tr("the mode changed from {old} to {new}", old=old.mode, new=new.mode),
             host,
-            "restore the old mode; or give the new deployment other values for `name` and `port`, and use redkeep migrate",
+            tr(
+                "restore the old mode; or give the new deployment other values for `name` and `port`, "
+                "and use redkeep migrate"
+            ),
         )
     if old.tls != new.tls:
         # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
         if old.tls:
-            raise _unsupported("TLS would be turned off", host, "set tls: true in the deployment file")
-        hint = (
+            raise _unsupported(
+                tr("TLS would be turned off"), host, tr("set tls: true in the deployment file")
+            )
+        hint = tr(
             "set tls: false (traffic over public addresses is then not encrypted), or restore the old values of "
             "the keys `clients` and `hosts`"
         )
-        raise _unsupported("TLS would be turned on", host, hint)
+        raise _unsupported(tr("TLS would be turned on"), host, hint)
 
 
 def _unsupported(what: str, host: str, hint: str) -> RefusedError:
     return RefusedError(
-        f"{what}, but apply cannot change this on a running deployment",
+        tr("{what}, but apply cannot change this on a running deployment", what=what),
         where=host,
-        next=f"{hint}; nothing was changed",
+        next=tr("{hint}; nothing was changed", hint=hint),
     )

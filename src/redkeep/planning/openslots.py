@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 
+from redkeep.messages import tr
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import ClusterView
 from redkeep.model.values import Value
@@ -73,7 +74,7 @@ def _decide(
         importing = [name for name in reported_owners if slot in primaries[name].me.importing]
         candidates = importing or [name for name, _ in reported_owners.most_common(1)]
         if not candidates:
-            return UndecidedSlot("no node owns it")
+            return UndecidedSlot(tr("no node owns it"))
         owner = candidates[0]
     target_id = primaries[owner].me.migrating.get(slot)
     if target_id is None or target_id == primaries[owner].my_id or not claims:
@@ -82,6 +83,10 @@ def _decide(
         return SlotDecision(owner, name_by_id[target_id])
     if target_id in known_ids:
         return UndecidedSlot(
-            f"it is moving from {owner} to node {target_id[:8]}, which does not answer and may have some of its keys"
+            tr(
+                "it is moving from {owner} to node {target_id}, which does not answer and may have some of its keys",
+                owner=owner,
+                target_id=target_id[:8],
+            )
         )
     return SlotDecision(owner, owner)  # the target is permanently gone: no node lists it

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import joined, tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
@@ -14,23 +15,23 @@ from redkeep.planning.upgrade import awaits_engine
 
 #: File name -> its description in plans. All other files are shown as "system files".
 _FILE_DESCRIPTIONS = {
-    "managed.conf": "settings",
-    "users.acl": "users and passwords",
-    "gate.env": "addresses of the other nodes",
-    "identity": "the list of members",
-    "secrets.json": "passwords",
-    "ca.crt": "certificates",
-    "node.crt": "certificates",
-    "node.key": "certificates",
-    "gate": "scripts",
-    "switchover": "scripts",
-    "crashed": "scripts",
-    "keep": "scripts",
-    "section.json": "backup settings",
-    "supervise": "scripts",
-    "90-redkeep.conf": "kernel settings",
-    "firewall.nft": "the firewall",
-    "firewall.iptables": "the firewall",
+    "managed.conf": tr_in("files", "settings"),
+    "users.acl": tr("users and passwords"),
+    "gate.env": tr("addresses of the other nodes"),
+    "identity": tr("the list of members"),
+    "secrets.json": tr("passwords"),
+    "ca.crt": tr("certificates"),
+    "node.crt": tr("certificates"),
+    "node.key": tr("certificates"),
+    "gate": tr("scripts"),
+    "switchover": tr("scripts"),
+    "crashed": tr("scripts"),
+    "keep": tr("scripts"),
+    "section.json": tr("backup settings"),
+    "supervise": tr("scripts"),
+    "90-redkeep.conf": tr("kernel settings"),
+    "firewall.nft": tr("the firewall"),
+    "firewall.iptables": tr("the firewall"),
 }
 #: Unit states in which a start would do nothing: the server runs, or its start script (gate/main.sh) waits for other nodes.
 _STARTED_STATES = frozenset({"active", "activating", "reloading"})
@@ -46,14 +47,19 @@ def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             # All nodes of this host are being removed. Until they are gone, new nodes must be able to connect to them.
             rules = tuple(f for f in host.files if f.path == host.layout.firewall)
             if facts and facts.identity and changed_files(rules, facts):
-                yield Step("host", "prepare-host", host.name, why="the firewall lets new nodes in")
+                yield Step("host", "prepare-host", host.name, why=tr("the firewall lets new nodes in"))
             continue
         if host.engine is None:
-            yield Step("engine", "install-engine", host.name, why=f"{host.engine_request} is not installed")
+            yield Step(
+                "engine",
+                "install-engine",
+                host.name,
+                why=tr("{engine} is not installed", engine=host.engine_request),
+            )
         final_files = desired.final.hosts[host.name].files if desired.final else ()
         reasons = _host_reasons(host, desired.on(host.name), facts, final_files)
         if facts and stopped_timers(desired.spec, host, facts):
-            reasons.append("a timer for backups is stopped or disabled")
+            reasons.append(tr("a timer for backups is stopped or disabled"))
         if reasons:
             yield Step("host", "prepare-host", host.name, why="; ".join(reasons))
         for node in desired.on(host.name):
@@ -72,17 +78,17 @@ def _node_steps(desired: Desired, observed: Observed, node: DesiredNode) -> Iter
     new = facts is None or node.paths.own_config not in facts.existing_paths
     changed = changed_files(node.files, facts, desired.final.node(node.name).files if desired.final else ())
     if (new or changed) and not awaits_engine(desired, observed, node):
-        why = "the node is new" if new else _describe_update(changed)
+        why = tr("the node is new") if new else _describe_update(changed)
         if new and node.name in observed.views:
-            why = f"the files in {node.paths.data} were deleted"
+            why = tr("the files in {data} were deleted", data=node.paths.data)
         yield node.step("files", "write-files", why)
     if facts is None or not _is_started_and_enabled(node, host, facts):
         disabled = facts is not None and is_started(node, host, facts)
-        why = "it would not start after a reboot" if disabled else "it is not running"
+        why = tr("it would not start after a reboot") if disabled else tr("it is not running")
         # Sentinels start after the servers, so that they discover all of them immediately.
         yield node.step("monitor" if node.sentinel else "start", "start", why)
     elif isinstance(view, Unreachable) and has_other_credentials(view):
-        why = "it runs with old passwords or an old CA: its files are restored, and it is restarted"
+        why = tr("it runs with old passwords or an old CA: its files are restored, and it is restarted")
         yield node.step("start", "start-anew", why)
 
 
@@ -119,8 +125,8 @@ def changed_files(
 
 
 def _describe_update(files: tuple[RemoteFile, ...]) -> str:
-    names = {_FILE_DESCRIPTIONS.get(f.path.rsplit("/", 1)[-1], "system files") for f in files}
-    return f"update {', '.join(sorted(names))}"
+    names = {_FILE_DESCRIPTIONS.get(f.path.rsplit("/", 1)[-1], tr("system files")) for f in files}
+    return tr("update {files}", files=joined(", ", sorted(names)))
 
 
 def is_removed(node: DesiredNode, observed: Observed) -> bool:
@@ -140,29 +146,29 @@ def _host_reasons(
 ) -> list[str]:
     """Returns the reasons why the host must be prepared. Empty if it is up to date."""
     if facts is None:
-        return ["its state is not known yet"]
+        return [tr("its state is not known yet")]
     if not any(f.path in facts.digests for f in host.files):
-        return ["the host is new"]
+        return [tr("the host is new")]
     reasons = []
     if changed := changed_files(host.files, facts, final_files):
         reasons.append(_describe_update(changed))
     if any(n.paths.data not in facts.existing_paths for n in nodes):
-        reasons.append("create node folders")
+        reasons.append(tr("create node folders"))
     for node in nodes:
         mode, owner = facts.permissions.get(node.paths.data, (_DATA_MODE, host.layout.user))
         if mode != _DATA_MODE or owner != (host.layout.user or owner):
-            reasons.append(f"restore the owner and the mode of {node.paths.data}")
+            reasons.append(tr("restore the owner and the mode of {data}", data=node.paths.data))
     if host.systemd:
         reasons += kernel_reasons(facts)
     timer = host.layout.keep_timer
     if host.layout.keep_timer_file in facts.existing_paths and not _runs(timer, facts):
-        reasons.append("the timer for kept copies is stopped or disabled")
+        reasons.append(tr("the timer for kept copies is stopped or disabled"))
     unit = host.layout.firewall_unit
     if host.layout.firewall in {f.path for f in host.files}:
         if problem := firewall_problem(host, facts):
             reasons.append(problem)
     elif facts.services.get(unit) == "active" or host.layout.firewall in facts.digests:
-        reasons.append("the firewall is no longer wanted")
+        reasons.append(tr("the firewall is no longer wanted"))
     return reasons
 
 
@@ -170,10 +176,10 @@ def firewall_problem(host: DesiredHost, facts: HostFacts) -> str:
     """For a host that should have a firewall: says why its rules do not protect it, now or after a reboot."""
     unit = host.layout.firewall_unit
     if facts.firewall_fault == "missing" or facts.services.get(unit) != "active":
-        return "the firewall is not loaded"
+        return tr("the firewall is not loaded")
     if facts.firewall_fault:
-        return "the firewall's rules were changed"
-    return "" if unit in facts.enabled_units else "the firewall would not be loaded after a reboot"
+        return tr("the firewall's rules were changed")
+    return "" if unit in facts.enabled_units else tr("the firewall would not be loaded after a reboot")
 
 
 def stopped_timers(spec: Spec, host: DesiredHost, facts: HostFacts) -> list[str]:
@@ -192,7 +198,11 @@ def _runs(timer: str, facts: HostFacts) -> bool:
 def kernel_reasons(facts: HostFacts) -> list[str]:
     """Describes the kernel settings that servers would warn about and that Redkeep can change."""
     deviations = kernel_deviations(facts)
-    return [f"{name} is {value}" for name, value, _ in deviations if f"{name}:read-only" not in facts.kernel]
+    return [
+        tr("{name} is {value}", name=name, value=value)
+        for name, value, _ in deviations
+        if f"{name}:read-only" not in facts.kernel
+    ]
 
 
 def kernel_deviations(facts: HostFacts) -> Iterator[tuple[str, str, str]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.planning.desired import Desired
@@ -64,25 +65,28 @@ def failover_conditions(
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):
         unknown = {}  # an unknown address might belong to an unreachable host with no recorded address
-    problem = (
-        f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it. "
-        "Otherwise find out which deployment it belongs to"
+    problem = tr(
+        "unknown Sentinel {sentinels} counts as a voter: if it is gone, redkeep apply removes it. "
+        "Otherwise find out which deployment it belongs to",
+        sentinels=", ".join(map(str, unknown)),
     )
-    yield "only this deployment's Sentinels vote", problem if unknown else ""
+    yield tr("only this deployment's Sentinels vote"), problem if unknown else ""
 
     too_few = dict.fromkeys(
-        f"{up} of {count} Sentinels answer, and {needed} must agree"
+        tr("{up} of {count} Sentinels answer, and {needed} must agree", up=up, count=count, needed=needed)
         for up, count, needed in map(votes, entries)
         if up < needed
     )
-    problem = (
-        f"{'; '.join(too_few)}. redkeep apply starts Sentinels that are down, and removes those that are gone"
+    problem = tr(
+        "{too_few}. redkeep apply starts Sentinels that are down, and removes those that are gone",
+        too_few="; ".join(too_few),
     )
-    yield "enough Sentinels answer for a failover", problem if too_few else ""
+    yield tr("enough Sentinels answer for a failover"), problem if too_few else ""
 
     epoch = max(map(epoch_of, entries), default=0)
-    problem = (
-        f"epoch {epoch} is too high to result from failovers, and can prevent the next failover. To reset the epoch: "
-        "redkeep explain sentinel-epoch"
+    problem = tr(
+        "epoch {epoch} is too high to result from failovers, and can prevent the next failover. To reset the epoch: "
+        "redkeep explain sentinel-epoch",
+        epoch=epoch,
     )
-    yield "the Sentinels' epoch is plausible", problem if epoch > MAX_PLAUSIBLE_EPOCH else ""
+    yield tr("the Sentinels' epoch is plausible"), problem if epoch > MAX_PLAUSIBLE_EPOCH else ""

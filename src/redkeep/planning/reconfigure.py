@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import joined, tr
 from redkeep.model.engine import immutable_settings
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
@@ -19,7 +20,7 @@ from redkeep.planning.provision import is_displaced
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 
-_AFTER_CREATION = "the short timeouts were needed only to create the Cluster"
+_AFTER_CREATION = tr("the short timeouts were needed only to create the Cluster")
 
 
 def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -37,17 +38,19 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
                 yield node.step("settings", "set", _AFTER_CREATION, settings=tuple(to_reset))
             continue
         if is_displaced(node, observed):
-            restarts[node.name] = "its data folder was deleted or moved, so it cannot save. Its keys are kept"
+            restarts[node.name] = tr(
+                "its data folder was deleted or moved, so it cannot save. Its keys are kept"
+            )
             continue
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason
             continue  # the restart loads all settings, and the old engine might not support the new ones
         if acl_changes(node.acl, view.acl, view.engine):
-            yield node.step("settings", "set-users", "the users differ from the deployment's")
+            yield node.step("settings", "set-users", tr("the users differ from the deployment's"))
         certificate = desired.hosts[node.host].certificate
         old_certificate = bool(certificate and view.certificate and view.certificate != certificate)
         if old_certificate and not node.sentinel:
-            yield node.step("certificates", "reload-tls", "it still presents an older certificate")
+            yield node.step("certificates", "reload-tls", tr("it still presents an older certificate"))
         at_run_time, at_restart = differing_settings(node, view)
         if "dir" in at_restart and view.config["dir"] == resolved_data_folder(node, observed):
             at_restart.remove("dir")  # a server reports its folder with all links resolved
@@ -55,15 +58,17 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             why = _describe_changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
             yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *to_reset})))
         if old_certificate and node.sentinel:
-            restarts[node.name] = (
+            restarts[node.name] = tr(
                 "it still presents an older certificate, and a Sentinel loads certificates only at startup"
             )
         elif reason := move_reason(node, observed):
             restarts[node.name] = reason
         elif at_restart:
-            restarts[node.name] = f"{', '.join(at_restart)} can only change with a restart"
+            restarts[node.name] = tr(
+                "{settings} can only change with a restart", settings=", ".join(at_restart)
+            )
         elif desired.to_restart.get(node.name) == view.run_id:
-            restarts[node.name] = "requested"
+            restarts[node.name] = tr("requested")
     yield from rolling_restart(desired, observed, restarts)
 
 
@@ -79,8 +84,11 @@ def differing_settings(node: DesiredNode, view: NodeView) -> tuple[list[str], li
 
 
 def _describe_changes(node: DesiredNode, view: NodeView, names: list[str]) -> str:
+    empty = tr("(empty)")
     parts = [
-        k if k in SECRET_SETTINGS else f"{k} {view.config[k] or '(empty)'} -> {node.settings[k] or '(empty)'}"
+        k
+        if k in SECRET_SETTINGS
+        else joined(" ", (k, view.config[k] or empty, "->", node.settings[k] or empty))
         for k in names
     ]
-    return ", ".join(parts)
+    return joined(", ", parts)

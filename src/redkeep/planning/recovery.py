@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.remedy import Remedy
@@ -30,12 +31,17 @@ def has_copy(view: NodeView) -> bool:
 
 def promotion_cost(replica: str, view: NodeView, primary: str) -> str:
     """Says what is lost if the replica replaces a primary that is down."""
-    source = " from its own disk" if was_never_linked(view) else ""
+    source = tr(" from its own disk") if was_never_linked(view) else ""
     seconds = number(view.info.get("master_link_down_since_seconds"))
-    until = f", up to {seconds} s ago" if seconds > 0 else ""
-    return (
-        f"{replica} has {view.keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
-        f"{primary} comes back as a replica"
+    until = tr(", up to {seconds} s ago", seconds=seconds) if seconds > 0 else ""
+    return tr(
+        "{replica} has {keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
+        "{primary} comes back as a replica",
+        replica=replica,
+        keys=view.keys,
+        source=source,
+        until=until,
+        primary=primary,
     )
 
 
@@ -44,34 +50,46 @@ def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -
 
     def refused(why: str, hint: str) -> RefusedError:
         return RefusedError(
-            f"{replica.name} cannot be promoted: {why}", where=f"shard {replica.shard + 1}", next=hint
+            tr("{replica} cannot be promoted: {why}", replica=replica.name, why=why),
+            where=tr("shard {shard}", shard=replica.shard + 1),
+            next=hint,
         )
 
     view = observed.views.get(replica.name)
     if view is None or view.info.get("loading") == "1":
-        raise refused("it does not answer, or is still loading its data", "redkeep status shows the replicas")
+        raise refused(
+            tr("it does not answer, or is still loading its data"), tr("redkeep status shows the replicas")
+        )
     if running := next((n for n in _shard(desired, replica) if _serves(observed, n)), None):
         raise refused(
-            f"the primary {running.name} answers",
-            f"to change it without loss: redkeep switchover --to {replica.name}",
+            tr("the primary {primary} answers", primary=running.name),
+            tr("to change it without loss: redkeep switchover --to {replica}", replica=replica.name),
         )
     if desired.sentinels:
         raise refused(
-            "only the Sentinels promote a replica here", "redkeep check shows why they have not done so"
+            tr("only the Sentinels promote a replica here"),
+            tr("redkeep check shows why they have not done so"),
         )
     owner = view.cluster.by_id(view.cluster.me.primary_id) if view.cluster else None
     primary = desired.at(owner.address if owner else view.primary)
     if primary is None or (owner and not owner.slots):
-        raise refused("it does not follow a primary of this deployment", "redkeep apply")
+        raise refused(tr("it does not follow a primary of this deployment"), "redkeep apply")
     if primary.name in observed.views and observed.views[primary.name].info.get("loading") != "1":
-        raise refused(f"it follows {primary.name}, which answers", "redkeep check shows what to do")
+        raise refused(
+            tr("it follows {primary}, which answers", primary=primary.name),
+            tr("redkeep check shows what to do"),
+        )
     if view.cluster:
         voters = sum(n.is_primary and bool(n.slots) for n in view.cluster.nodes)
         answering = sum(_serves(observed, n) for n in desired.all_servers)
         if answering < majority(voters):
             raise refused(
-                f"{answering} of {voters} primaries answer, and more than half must vote",
-                "start the other hosts; redkeep check shows what else is possible",
+                tr(
+                    "{answering} of {voters} primaries answer, and more than half must vote",
+                    answering=answering,
+                    voters=voters,
+                ),
+                tr("start the other hosts; redkeep check shows what else is possible"),
             )
     return primary
 
@@ -99,16 +117,23 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
         if view.link_up and (primary.host in observed.facts or (view.cluster and not view.cluster.down)):
             continue  # the primary runs, and only Redkeep gets no answer
         if not view.cluster:
-            automatic = "and without Sentinels no replica is promoted automatically"
+            automatic = tr("and without Sentinels no replica is promoted automatically")
         elif was_never_linked(view):
-            automatic = "and the Cluster does not promote a replica that has restarted since"
+            automatic = tr("and the Cluster does not promote a replica that has restarted since")
         else:
-            automatic = "and the Cluster has not promoted a replica yet"
+            automatic = tr("and the Cluster has not promoted a replica yet")
         yield (
             primary,
             Remedy(
-                f"the primary {primary.name} does not answer, {automatic}",
-                f"{promotion_cost(replica.name, view, primary.name)}. To accept that, and end the outage",
+                tr(
+                    "the primary {primary} does not answer, {automatic}",
+                    primary=primary.name,
+                    automatic=automatic,
+                ),
+                tr(
+                    "{cost}. To accept that, and end the outage",
+                    cost=promotion_cost(replica.name, view, primary.name),
+                ),
                 f"redkeep promote {replica.name}",
             ),
         )
@@ -123,13 +148,15 @@ def intact_copy(desired: Desired, observed: Observed, node: DesiredNode) -> Desi
 
 def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure: LoadFailure) -> Remedy:
     """Returns what to do about a server that cannot load its files."""
-    problem = f'{node.name} cannot load its files. Its log says: "{failure.error}"'
+    problem = tr('{node} cannot load its files. Its log says: "{error}"', node=node.name, error=failure.error)
     if not failure.damaged:
-        return Remedy(problem, "for the fix", "redkeep check")
+        return Remedy(problem, tr("for the fix"), "redkeep check")
     salvage, copy = f"redkeep salvage {node.name}", intact_copy(desired, observed, node)
     if copy and _serves(observed, copy):
         return Remedy(
-            problem, f"this keeps the damaged files, and lets it copy the data of {copy.name}", salvage
+            problem,
+            tr("this keeps the damaged files, and lets it copy the data of {copy}", copy=copy.name),
+            salvage,
         )
     if copy:
         remedy = next(
@@ -137,20 +164,28 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
         )
         if remedy is None:
             return Remedy(
-                problem, f"{copy.name} has a copy. To see why it is not promoted yet", "redkeep check"
+                problem,
+                tr("{copy} has a copy. To see why it is not promoted yet", copy=copy.name),
+                "redkeep check",
             )
         return Remedy(problem, remedy.advice, remedy.command)
     down = [n.name for n in _shard(desired, node) if n != node and n.name not in observed.views]
     first = (
-        f"{', '.join(down)} might have an intact copy: start that first if you can. Otherwise, "
+        tr("{down} might have an intact copy: start that first if you can. Otherwise, ", down=", ".join(down))
         if down
         else ""
     )
-    cost = "all writes after the damage are lost"
+    cost = tr("all writes after the damage are lost")
     if not desired.spec.aof or "reading the append only file" not in failure.error:
-        cost = "all its keys can be lost, until you restore a backup"
+        cost = tr("all its keys can be lost, until you restore a backup")
     return Remedy(
-        problem, f"{first}this keeps the damaged files, and starts it with what can be read; {cost}", salvage
+        problem,
+        tr(
+            "{first}this keeps the damaged files, and starts it with what can be read; {cost}",
+            first=first,
+            cost=cost,
+        ),
+        salvage,
     )
 
 

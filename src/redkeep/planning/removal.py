@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.topology import ClusterView, Observed, Unreachable
 from redkeep.planning.cluster import cluster_views, entries_for, forget_step, primaries_by_shard
@@ -24,17 +25,20 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         return
     for name, candidate in switchover_candidates(desired, observed).items():
         yield switchover_step(
-            desired, name, candidate.name, f"it is being removed, and {candidate.name} stays"
+            desired,
+            name,
+            candidate.name,
+            tr("it is being removed, and {candidate} stays", candidate=candidate.name),
         )
     for node in desired.leaving:
         if not is_removed(node, observed):
-            kind = "Sentinel" if node.sentinel else "server"
+            kind = tr("Sentinel") if node.sentinel else tr("server")
             reason = (
-                "is no longer needed on this host"
+                tr("is no longer needed on this host")
                 if desired.on(node.host)
-                else "is no longer in the deployment file"
+                else tr("is no longer in the deployment file")
             )
-            why = f"the {kind} {reason}; its data is kept"
+            why = tr("the {kind} {reason}; its data is kept", kind=kind, reason=reason)
             yield Step("remove", "remove-node", node.host, node.name, why=why, destructive=True)
     if desired.spec.mode == "cluster":
         yield from _forget_steps(desired, cluster_views(desired, observed))
@@ -42,11 +46,13 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if facts and facts.identity and not desired.on(host.name):
-            yield Step("clean", "clean-host", host.name, why="the host has no nodes of this deployment left")
+            yield Step(
+                "clean", "clean-host", host.name, why=tr("the host has no nodes of this deployment left")
+            )
     for host in final.hosts.values():
         files = (*host.files, *(f for n in final.on(host.name) for f in n.files))
         if final.on(host.name) and changed_files(files, observed.facts.get(host.name)):
-            why = "the change is complete: delete the removed nodes from the host's files"
+            why = tr("the change is complete: delete the removed nodes from the host's files")
             yield Step("tidy", "tidy", host.name, why=why)
 
 
@@ -87,7 +93,7 @@ def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterato
             if name not in leaving:
                 ids |= {entry.id for entry in entries_for(node, view)}
         for node_id in sorted(ids - staying_ids):
-            yield forget_step(node_id, "other nodes still list it", node.name)
+            yield forget_step(node_id, tr("other nodes still list it"), node.name)
 
 
 def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -98,7 +104,7 @@ def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for node in desired.sentinels if desired.leaving else ():
         entry = entries.get(node.name)
         if removal_pending or (entry and leaving & {*entry.replicas, *entry.sentinels}):
-            yield node.step("reset", "reset-sentinel", "it still lists nodes that are gone")
+            yield node.step("reset", "reset-sentinel", tr("it still lists nodes that are gone"))
 
 
 def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
@@ -115,28 +121,33 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
     if desired.spec.mode != "cluster":
         primary = current_primary(desired, observed) if desired.leaving else None
         if primary in unreachable and primary.host not in desired.lost_hosts:
-            error = _cannot_remove(primary.name, observed, "the other nodes report it as the primary")
+            error = _cannot_remove(primary.name, observed, tr("the other nodes report it as the primary"))
             if desired.spec.mode == "standalone":  # there is no failover to wait for
-                error.next = f"bring it back. If it is lost for good, redkeep apply --lost {primary.host} promotes a replica"
+                error.next = tr(
+                    "bring it back. If it is lost for good, redkeep apply --lost {host} promotes a replica",
+                    host=primary.host,
+                )
             raise error
         return
     views = cluster_views(desired, observed)
     for node in unreachable:
         entries = [entry for v in views.values() for entry in entries_for(node, v)]
         if any(entry.slots for entry in entries):
-            why = "the other nodes report that it still serves hash slots"
+            why = tr("the other nodes report that it still serves hash slots")
             if any("fail" in entry.flags for entry in entries):
-                why = "it owns hash slots, but it is down and no replica has taken over yet"
+                why = tr("it owns hash slots, but it is down and no replica has taken over yet")
             raise _cannot_remove(node.name, observed, why)
 
 
 def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:
     view = observed.nodes.get(name)
-    reason = view.reason if isinstance(view, Unreachable) else "no reason known"
+    reason = view.reason if isinstance(view, Unreachable) else tr("no reason known")
     return RefusedError(
-        f"cannot remove {name}, which does not answer; {why}",
+        tr("cannot remove {name}, which does not answer; {why}", name=name, why=why),
         where=f"{name}: {reason}",
-        next="wait for the failover, or start the node. To see whether a replica has its data: redkeep status",
+        next=tr(
+            "wait for the failover, or start the node. To see whether a replica has its data: redkeep status"
+        ),
     )
 
 
@@ -148,7 +159,12 @@ def unreachable_host_notes(desired: Desired, observed: Observed) -> list[str]:
         if isinstance(facts, Unreachable):
             base = desired.hosts[host].layout.base
             notes.append(
-                f"{host} cannot be reached ({facts.reason}), and is not in the file any more: {base} stays there, "
-                "and its servers may still run or start at boot. Once the host is reachable, redkeep apply stops them"
+                tr(
+                    "{host} cannot be reached ({reason}), and is not in the file any more: {base} stays there, "
+                    "and its servers may still run or start at boot. Once the host is reachable, redkeep apply stops them",
+                    host=host,
+                    reason=facts.reason,
+                    base=base,
+                )
             )
     return notes

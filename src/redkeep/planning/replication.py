@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.sentinelfile import PASSWORDS, saved_settings
 from redkeep.model.topology import NodeView, Observed, SentinelEntry
@@ -43,9 +44,13 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
     )
     if len(candidates) > 1 and not desired.sentinels:
         raise RefusedError(
-            "more than one server is a primary with data of its own, and Redkeep cannot decide which data is right",
+            tr(
+                "more than one server is a primary with data of its own, and Redkeep cannot decide which data is right"
+            ),
             where=", ".join(n.name for n in candidates),
-            next="compare them by hand, make the others replicas with REPLICAOF, and run redkeep apply again",
+            next=tr(
+                "compare them by hand, make the others replicas with REPLICAOF, and run redkeep apply again"
+            ),
         )
     if not candidates and len(with_replicas) == 1:
         return desired.node(*with_replicas)  # unreachable now, but all others replicate from it
@@ -56,11 +61,11 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Attaches servers without a valid primary to the current one. Starts or promotes a server first, if needed."""
     if down := _down_servers_with_data(desired, observed):
         action = "start-anyway" if _primary_with_last_copy(desired, observed) else "start"
-        why = "this server is down and might have data, and all servers that answer are empty"
+        why = tr("this server is down and might have data, and all servers that answer are empty")
         yield from (node.step("start", action, why) for node in down)
         return
     if candidate := replica_to_promote(desired, observed):
-        why = "no server accepts writes, and this replica has the newest data"
+        why = tr("no server accepts writes, and this replica has the newest data")
         yield candidate.step("replicate", "promote", why)
         return
     primary = current_primary(desired, observed)
@@ -77,9 +82,12 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         left_to_sentinels = desired.sentinels and (not entries or node.announced in known_to_sentinels)
         if view.role == "primary" and view.keys and left_to_sentinels:
             continue
-        why = "it has no primary"
+        why = tr("it has no primary")
         if view.primary:
-            why = f"it follows {view.primary}, which is not part of this deployment or is being removed"
+            why = tr(
+                "it follows {primary}, which is not part of this deployment or is being removed",
+                primary=view.primary,
+            )
         yield node.step("replicate", "replicate", why, primary=primary.name)
 
 
@@ -119,8 +127,12 @@ def _save_role_steps(node: DesiredNode, view: NodeView, observed: Observed) -> I
     saved = facts.saved_primaries.get(node.paths.name) if facts else None
     current = f"{view.primary.host} {view.primary.port}" if view.primary else ""
     if saved is not None and saved != current:
-        saved_role = f"a replica of {saved.replace(' ', ':')}" if saved else "a primary"
-        why = f"after a restart it would be {saved_role}, which is not its current role"
+        saved_role = (
+            tr("a replica of {primary}", primary=saved.replace(" ", ":")) if saved else tr("a primary")
+        )
+        why = tr(
+            "after a restart it would be {saved_role}, which is not its current role", saved_role=saved_role
+        )
         yield node.step("replicate", "save-role", why)
 
 
@@ -129,12 +141,19 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
     for node in desired.sentinels:
         view = observed.views.get(node.name)
         if view is not None and view.announce and view.announce != node.network.announce:
-            why = f"it announces {view.announce}, but its host's address is now {node.network.announce}"
+            why = tr(
+                "it announces {announced}, but its host's address is now {address}",
+                announced=view.announce,
+                address=node.network.announce,
+            )
             yield node.step("monitor", "announce", why)
     entries = desired.sentinel_entries(observed.nodes)
     if old_address := next((e.address for e in entries.values() if desired.at(e.address) is None), None):
         primary = current_primary(desired, observed)
-        why = f"the Sentinels watch {old_address}, which is no longer the address of a server"
+        why = tr(
+            "the Sentinels watch {old_address}, which is no longer the address of a server",
+            old_address=old_address,
+        )
         yield Step("monitor", "watch-again", "", why=why, args={"primary": primary.name})
         return
     if desired.leaving:
@@ -145,8 +164,9 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
         disconnected = [a for a in entry.replicas if a not in linked] + entry.down_sentinels
         stale = [a for a in disconnected if desired.at(a) is None]
         if primary_view is not None and stale:
-            why = (
-                f"it still lists {', '.join(map(str, stale[:3]))}, which is no longer the address of a server"
+            why = tr(
+                "it still lists {stale}, which is no longer the address of a server",
+                stale=", ".join(map(str, stale[:3])),
             )
             yield desired.node(name).step("reset", "reset-sentinel", why)
 
@@ -171,17 +191,22 @@ def monitoring_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             continue
         if entry is None:
             primary = current_primary(desired, observed)
-            why = f"it does not watch {desired.spec.name}"
+            why = tr("it does not watch {deployment}", deployment=desired.spec.name)
             yield node.step("monitor", "monitor", why, primary=primary.name)
             continue
         if node.peer_password != view.peer_password:
-            why = "its login password differs from the deployment's"
+            why = tr("its login password differs from the deployment's")
             yield node.step("monitor", "set-sentinel-password", why)
         elif changed := _changed_in_sentinel_file(node, view, observed):
-            why = f"changed by hand: {', '.join(dict.fromkeys(key.partition(' ')[0] for key in changed))}"
+            why = tr(
+                "changed by hand: {settings}",
+                settings=", ".join(dict.fromkeys(key.partition(" ")[0] for key in changed)),
+            )
             yield node.step("monitor", "restore-sentinel", why, settings=changed)
         elif refusing := _refusing_without_cause(desired, observed, entry):
-            why = f"its login at {', '.join(refusing)} failed, and it does not try again by itself"
+            why = tr(
+                "its login at {nodes} failed, and it does not try again by itself", nodes=", ".join(refusing)
+            )
             logins = (f"auth-pass {entry.name}", "sentinel-pass")  # setting a password makes it connect again
             yield node.step("reset", "restore-sentinel", why, settings=logins)
         if names := sorted(k for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))):

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import Literal
 
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Plan, Step
 from redkeep.model.slots import SlotRange, in_ranges, to_ranges
@@ -101,7 +102,7 @@ def rebalance(
     """
     weight = {s.name: (weights or {}).get(s.name, 1.0) for s in current}
     if sum(weight.values()) <= 0:
-        raise ValueError("all weights are 0")
+        raise ValueError(tr("all weights are 0"))
     if by == "slots" or not sum(s.size(by) for s in current):
         # Shares are whole numbers of slots. Slots left over by rounding stay on their shard.
         total = sum(s.count for s in current)
@@ -115,7 +116,7 @@ def drain_shard(current: Sequence[Shard], name: str) -> tuple[SlotMove, ...]:
     others = [s for s in current if s.name != name]
     source = next(s for s in current if s.name == name)
     if not others:
-        raise ValueError("the only shard cannot be emptied")
+        raise ValueError(tr("the only shard cannot be emptied"))
     slot_counts = {name: 0} | {s.name: s.count for s in others}
     for _ in range(source.count):
         smallest = min(others, key=lambda s: slot_counts[s.name])
@@ -133,9 +134,11 @@ def take_slots(
     from_shards = [s for s in current if s.name in sources and s.name != target]
     total = sum(s.count for s in from_shards)
     if not from_shards:
-        raise ValueError(f"--from and --to are the same shard (primary: {target})")
+        raise ValueError(tr("--from and --to are the same shard (primary: {target})", target=target))
     if count > total:
-        raise ValueError(f"cannot move {count} slots: the sources have only {total} slots")
+        raise ValueError(
+            tr("cannot move {count} slots: the sources have only {total} slots", count=count, total=total)
+        )
     counts = {s.name: s.count for s in from_shards}
     taken = _apportion(count, counts, counts)
     return tuple(
@@ -199,9 +202,9 @@ def settle_steps(desired: Desired, observed: Observed, stray_slots: Iterable[int
     """
     slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *stray_slots})
     if slots:
-        why = "a hash slot was left in the middle of a move"
+        why = tr("a hash slot was left in the middle of a move")
         if len(slots) > 1:
-            why = f"{len(slots)} hash slots were left in the middle of a move"
+            why = tr("{count} hash slots were left in the middle of a move", count=len(slots))
         yield Step("settle", "settle-slots", "", why=why, args={"slots": to_ranges(slots)})
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
@@ -44,13 +45,17 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
         if primary.name in reasons:
             why = reasons[primary.name]
             if not replicas:
-                why += "; it has no replica, so its data is unavailable until it runs again"
+                why += tr("; it has no replica, so its data is unavailable until it runs again")
             elif desired.spec.mode == "standalone":
-                why += "; no switchover, because applications use its address: writes are unavailable until it runs again"
+                why += tr(
+                    "; no switchover, because applications use its address: writes are unavailable until it runs again"
+                )
             elif desired.spec.mode == "cluster" and is_displaced(primary, observed):
-                why += "; no switchover first, because the server would exit when it cannot save its new role"
+                why += tr(
+                    "; no switchover first, because the server would exit when it cannot save its new role"
+                )
             elif _was_replaced(desired, observed, primary):
-                why += "; no switchover, because the Sentinels have already promoted another server"
+                why += tr("; no switchover, because the Sentinels have already promoted another server")
             else:
                 others = [n for name, n in final_primaries.items() if name != primary.name]
                 step = _switchover_before_restart(desired, observed, primary, replicas, others)
@@ -87,7 +92,9 @@ def _switchover_before_restart(
     candidate = min(
         eligible or replicas, key=lambda n: (count_nearby_primaries(desired, n, other_primaries), n.name)
     )
-    step = switchover_step(desired, primary.name, candidate.name, "switchover before the primary restarts")
+    step = switchover_step(
+        desired, primary.name, candidate.name, tr("switchover before the primary restarts")
+    )
     view = observed.views.get(primary.name)
     if view is not None and not view.engine.loads_from(candidate.engine):
         # The old primary cannot load the candidate's snapshots. This is safe, because its restart upgrades it.

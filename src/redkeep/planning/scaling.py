@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.plan import Plan, Step
 from redkeep.model.sizes import duration, human
 from redkeep.model.slots import SLOTS, even_shares
@@ -35,7 +36,12 @@ class TransferSize(Value):
         return max(self.keys / KEYS_PER_SECOND, self.bytes / BYTES_PER_SECOND)
 
     def __str__(self) -> str:
-        return f"about {self.keys:,} keys, {human(self.bytes)}, {duration(self.seconds)}"
+        return tr(
+            "about {keys:,} keys, {bytes}, {duration}",
+            keys=self.keys,
+            bytes=human(self.bytes),
+            duration=duration(self.seconds),
+        )
 
     def __add__(self, other: TransferSize) -> TransferSize:
         return TransferSize(self.slots + other.slots, self.keys + other.keys, self.bytes + other.bytes)
@@ -49,10 +55,16 @@ def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     removed = _removed_shards(desired)
     for move in scaling_moves(desired, observed):
         size = move_size(observed, move)
-        receiver = "a new shard" if desired.node(move.target).shard in desired.joining else "the others"
+        receiver = (
+            tr("a new shard") if desired.node(move.target).shard in desired.joining else tr("the others")
+        )
         shard = desired.node(move.source).shard
-        change = f"shard {shard + 1} leaves" if shard in removed else f"shard {shard + 1} shrinks"
-        why = f"{change}: {move.count} slots to {receiver}"
+        change = (
+            tr("shard {shard} leaves", shard=shard + 1)
+            if shard in removed
+            else tr("shard {shard} shrinks", shard=shard + 1)
+        )
+        why = tr("{change}: {count} slots to {receiver}", change=change, count=move.count, receiver=receiver)
         yield from move_steps(desired, [move], why=f"{why}; {size}")
 
 

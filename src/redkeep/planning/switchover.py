@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from redkeep.errors import RefusedError
+from redkeep.messages import joined, tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.slots import SLOTS
@@ -36,7 +37,9 @@ class PrimaryChange(Value):
     replica: str
 
     def __str__(self) -> str:
-        return f"{self.replica} becomes the primary instead of {self.primary}"
+        return tr(
+            "{replica} becomes the primary instead of {primary}", replica=self.replica, primary=self.primary
+        )
 
 
 def switchover_step(desired: Desired, primary: str, replica: str, why: str) -> Step:
@@ -113,9 +116,14 @@ def check_roles_known(desired: Desired, observed: Observed, nodes: Iterable[Desi
         shard_servers = [n for n in desired.servers if n.shard == node.shard]
         if observed.views.get(node.name) is None and not any(is_primary(observed, n) for n in shard_servers):
             raise RefusedError(
-                f"{node.name} does not answer, so its role is unknown and a switchover is not possible",
-                where=f"shard {node.shard + 1}",
-                next="wait until automatic failover replaces a dead primary (see redkeep status), then retry",
+                tr(
+                    "{node} does not answer, so its role is unknown and a switchover is not possible",
+                    node=node.name,
+                ),
+                where=tr("shard {shard}", shard=node.shard + 1),
+                next=tr(
+                    "wait until automatic failover replaces a dead primary (see redkeep status), then retry"
+                ),
             )
 
 
@@ -151,12 +159,12 @@ def choose_candidate(
     - ``elsewhere`` excludes the replicas on the primary's host.
     - ``one_way`` accepts a replica with a newer version, although the old primary cannot load that version's data.
     """
-    shard = f"shard {primary.shard + 1}"
+    shard = tr("shard {shard}", shard=primary.shard + 1)
     if blockers := "; ".join(_shard_obstacles(desired, observed, primary)):
         raise RefusedError(
-            f"{primary.name} cannot do a switchover: {blockers}",
+            tr("{primary} cannot do a switchover: {blockers}", primary=primary.name, blockers=blockers),
             where=shard,
-            next="fix what redkeep status shows, then run the command again",
+            next=tr("fix what redkeep status shows, then run the command again"),
         )
     replicas = replicas_of(desired, observed, primary)
     if to is not None:
@@ -165,13 +173,19 @@ def choose_candidate(
         replicas = tuple(n for n in replicas if n.host != primary.host)
     if not replicas:
         if to is not None:
-            what = f"{to} is not its replica" if to in observed.views else f"{to} does not answer"
+            what = (
+                tr("{node} is not its replica", node=to)
+                if to in observed.views
+                else tr("{node} does not answer", node=to)
+            )
         elif elsewhere:
-            what = "it has no replica on another host that answers"
+            what = tr("it has no replica on another host that answers")
         else:
-            what = "it has no replica that answers"
+            what = tr("it has no replica that answers")
         raise RefusedError(
-            f"no replica can take over from {primary.name}: {what}", where=shard, next="see redkeep status"
+            tr("no replica can take over from {primary}: {what}", primary=primary.name, what=what),
+            where=shard,
+            next=tr("see redkeep status"),
         )
     problems = {
         n.name: list(
@@ -181,11 +195,11 @@ def choose_candidate(
     }
     eligible = [n for n in replicas if not problems[n.name]]
     if not eligible:
-        details = "; ".join(f"{name} {', '.join(reasons)}" for name, reasons in problems.items())
+        details = joined("; ", (f"{name} " + joined(", ", reasons) for name, reasons in problems.items()))
         raise RefusedError(
-            f"no replica can take over from {primary.name}: {details}",
+            tr("no replica can take over from {primary}: {details}", primary=primary.name, details=details),
             where=shard,
-            next="fix that or wait, then run the command again",
+            next=tr("fix that or wait, then run the command again"),
         )
     other_primaries = [n for n in desired.servers if n != primary and is_primary(observed, n)]
 
@@ -217,32 +231,47 @@ def promotion_obstacles(
     """
     view, primary_view = observed.views.get(replica.name), observed.views.get(primary.name)
     if view is None:
-        yield "does not answer"
+        yield tr("does not answer")
         return
     if primary_view is None or not _replicates_from(desired, observed, replica, primary):
-        yield f"does not follow {primary.name}"
+        yield tr("does not follow {primary}", primary=primary.name)
         return
     if view.info.get("loading") == "1":
-        yield "is still loading its data"
+        yield tr("is still loading its data")
     if view.syncing:
-        yield "is still copying the data"
+        yield tr("is still copying the data")
     elif not view.link_up:
-        yield "has no link to the primary"
+        yield tr("has no link to the primary")
     elif int(view.info.get("master_last_io_seconds_ago", "0")) > MAX_SILENCE_SECONDS:
-        yield f"has received nothing from the primary for {view.info['master_last_io_seconds_ago']} s"
+        yield tr(
+            "has received nothing from the primary for {seconds} s",
+            seconds=view.info["master_last_io_seconds_ago"],
+        )
     behind = primary_view.offset - view.offset
     if behind > MAX_LAG_BYTES:
-        yield f"is {behind / 1024**2:.0f} MiB behind (at most {MAX_LAG_BYTES // 1024**2})"
+        yield tr(
+            "is {behind:.0f} MiB behind (at most {limit})",
+            behind=behind / 1024**2,
+            limit=MAX_LAG_BYTES // 1024**2,
+        )
     if setting := setting_against_promotion(desired, view, named=named):
-        yield f"must not be promoted ({setting})"
+        yield tr("must not be promoted ({setting})", setting=setting)
     if not one_way and not primary_view.engine.loads_from(view.engine):
-        yield f"runs {view.engine}, and {primary_view.engine} cannot load its data afterwards"
+        yield tr(
+            "runs {engine}, and {primary_engine} cannot load its data afterwards",
+            engine=view.engine,
+            primary_engine=primary_view.engine,
+        )
     if view.cluster is not None:
         voters = [n for n in view.cluster.nodes if n.is_primary and n.slots]
         old_primary = view.cluster.me.primary_id
         up = [n for n in voters if n.id == old_primary or (n.link_up and not n.flags & {"fail", "fail?"})]
         if len(up) < majority(len(voters)):
-            yield f"reaches only {len(up)} of {len(voters)} primaries, and a majority has to vote"
+            yield tr(
+                "reaches only {count} of {total} primaries, and a majority has to vote",
+                count=len(up),
+                total=len(voters),
+            )
 
 
 def setting_against_promotion(desired: Desired, replica: NodeView, *, named: bool = False) -> str:
@@ -262,19 +291,23 @@ def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode)
     """Yields the reasons that prevent a switchover to any replica."""
     view = observed.views.get(primary.name)
     if view is None:
-        yield "it does not answer, and a switchover without data loss needs the primary"
+        yield tr("it does not answer, and a switchover without data loss needs the primary")
         return
     if view.cluster is not None:
         if view.cluster.me.migrating or view.cluster.me.importing:
-            yield "its hash slots are being moved"
+            yield tr("its hash slots are being moved")
         return
     if not view.engine.supports(Capability.PAUSE_WRITES):
-        yield f"{view.engine} cannot pause only writes"
+        yield tr("{engine} cannot pause only writes", engine=view.engine)
     if not desired.sentinels:
         return
     answering = [n for n in desired.sentinels if observed.views.get(n.name)]
     if len(answering) < majority(len(desired.sentinels)):
-        yield f"{len(answering)} of {len(desired.sentinels)} Sentinels answer, which is not a majority"
+        yield tr(
+            "{count} of {total} Sentinels answer, which is not a majority",
+            count=len(answering),
+            total=len(desired.sentinels),
+        )
 
 
 def count_nearby_primaries(
@@ -309,14 +342,20 @@ def _primary_imbalance(desired: Desired, observed: Observed) -> str:
     planned = [n for n in desired.servers if n.initial_role == "primary"]
     hosts = desired.spec.hosts
     for kind, group_of in (
-        ("host", {h.name: h.name for h in hosts}),
-        ("zone", {h.name: h.zone for h in hosts}),
+        (tr("host"), {h.name: h.name for h in hosts}),
+        (tr("zone"), {h.name: h.zone for h in hosts}),
     ):
         counts = Counter(group_of[n.host] for n in current if group_of[n.host])
         planned_counts = Counter(group_of[n.host] for n in planned if group_of[n.host])
         for name, count in counts.most_common(1):
             if count > max(planned_counts.values(), default=0):
-                return f"{kind} {name} has {count} of {len(current)} primaries"
+                return tr(
+                    "{kind} {name} has {count} of {total} primaries",
+                    kind=kind,
+                    name=name,
+                    count=count,
+                    total=len(current),
+                )
     return ""
 
 
@@ -343,27 +382,43 @@ def primary_hints(
         if facts and node.paths.name in facts.awaiting_majority:
             unreachable = [host for host in observed.hosts if host not in observed.facts]
             options = " ".join(f"--lost {host}" for host in unreachable)
-            hosts = ", ".join(unreachable) or "other hosts"
-            hint = f"{node.name} was the primary, and does not start: {hosts} might have newer data. Start those hosts"
+            hosts = ", ".join(unreachable) or tr("other hosts")
+            hint = tr(
+                "{node} was the primary, and does not start: {hosts} might have newer data. Start those hosts",
+                node=node.name,
+                hosts=hosts,
+            )
             if unreachable:
-                hint += (
+                hint += tr(
                     ". If they are lost for good, replace them in the deployment file, "
-                    f"then run: redkeep apply {options}"
+                    "then run: redkeep apply {options}",
+                    options=options,
                 )
             return (hint,)
     if replica_to_promote(desired, observed):
         return (
-            "no server accepts writes: the primary stopped, or a change of the primary was interrupted. redkeep apply "
-            "promotes the replica with the newest data",
+            tr(
+                "no server accepts writes: the primary stopped, or a change of the primary was interrupted. redkeep apply "
+                "promotes the replica with the newest data"
+            ),
         )
     hints = [
-        f"a switchover was interrupted ({change}) before the primary changed; redkeep switchover starts it again"
+        tr(
+            "a switchover was interrupted ({change}) before the primary changed; redkeep switchover starts it again",
+            change=change,
+        )
         if needs_new_approval(desired, observed, change)
-        else f"a switchover was interrupted ({change}); redkeep apply continues it"
+        else tr("a switchover was interrupted ({change}); redkeep apply continues it", change=change)
         for change in unfinished
         if nodes_exist(desired, change)
     ]
     if reason := _primary_imbalance(desired, observed):
         changes = "; ".join(map(str, restoring_switchovers(desired, observed)))
-        hints.append(f"{reason}; redkeep switchover --restore spreads the primaries again ({changes})")
+        hints.append(
+            tr(
+                "{reason}; redkeep switchover --restore spreads the primaries again ({changes})",
+                reason=reason,
+                changes=changes,
+            )
+        )
     return tuple(hints)

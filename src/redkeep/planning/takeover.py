@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.engine import Capability, Engine, Version
@@ -56,7 +57,7 @@ def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the remaining steps until Redkeep manages all nodes."""
     if len(desired.nodes) > 1 and any(preparation_commands(desired, observed, n) for n in desired.nodes):
         yield Step(
-            "settings", "add-users", "", why="old and new servers must be able to log in to each other"
+            "settings", "add-users", "", why=tr("old and new servers must be able to log in to each other")
         )
     reasons = {name: _reason(process) for name, process in observed.adopted.items()}
     yield from (
@@ -77,14 +78,17 @@ def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         # Once the original primary is replaced, this step can no longer be planned. So ``apply`` stores it in advance
         # as an unfinished switchover: see final_switchover.
         if desired.sentinels and switchovers:
-            why = "the original primary gets its role back"
+            why = tr("the original primary gets its role back")
             yield replace(
                 switchover_step(desired, switchovers[0].args["to"], node.name, why), stage="restart"
             )
 
 
 def _reason(process: ProcessFacts) -> str:
-    return f"Redkeep's service replaces {process.supervisor or 'a process without a service'}"
+    return tr(
+        "Redkeep's service replaces {supervisor}",
+        supervisor=process.supervisor or tr("a process without a service"),
+    )
 
 
 def restarts_in_place(desired: Desired, observed: Observed, primary: DesiredNode) -> bool:
@@ -178,33 +182,44 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         if reasons:
             raise cannot_take_over(spec, observed.views, name, "; ".join(dict.fromkeys(reasons)))
     if any(n.network.tls for n in desired.nodes):
-        raise _refused("TLS cannot be turned on during a takeover", spec.name, "write tls: false")
+        raise _refused(tr("TLS cannot be turned on during a takeover"), spec.name, tr("write tls: false"))
     if extra := [n.name for n in desired.leaving if n.host not in desired.lost_hosts]:
         names = ", ".join(extra)
         raise _refused(
-            f"more servers run than the deployment file has: {names}",
+            tr("more servers run than the deployment file has: {names}", names=names),
             spec.name,
-            "correct the keys `replicas` and `sentinels` in the deployment file",
+            tr("correct the keys `replicas` and `sentinels` in the deployment file"),
         )
     for node in (n for n in desired.nodes if n.name in observed.adopted):
         view = observed.nodes[node.name]
         if isinstance(view, Unreachable):
             raise cannot_log_in(node.name, view)
         if why := "; ".join(_problems(desired, observed, node, view)):
-            raise _refused(why, node.name, "correct this, then run the command again")
+            raise _refused(why, node.name, tr("correct this, then run the command again"))
         if bound := observed.adopted[node.name].starters.bound_by:
             raise _refused(
-                f"{listed(bound)} would not run without the old service, which Redkeep replaces",
+                tr(
+                    "{services} would not run without the old service, which Redkeep replaces",
+                    services=listed(bound),
+                ),
                 node.host,
-                f"change BindsTo= or Requisite= to Requires= with: systemctl edit --full {bound[0]}",
+                tr(
+                    "change BindsTo= or Requisite= to Requires= with: systemctl edit --full {service}",
+                    service=bound[0],
+                ),
             )
     check_peer_addresses(desired, observed)
     if undecided := [name for name, unlisted in _exposed_commands(desired, observed).items() if unlisted]:
         names = ", ".join(undecided)
         raise _refused(
-            f"rename-command hides {names.upper()}, but Redkeep's servers have these commands",
+            tr(
+                "rename-command hides {names}, but Redkeep's servers have these commands", names=names.upper()
+            ),
             spec.name,
-            f"write application: {{deny: [{names}]}}. Or, if applications may use them, {{allow: [{names}]}}",
+            tr(
+                "write application: {{deny: [{names}]}}. Or, if applications may use them, {{allow: [{names}]}}",
+                names=names,
+            ),
         )
     if all(
         host.engine for host in desired.hosts.values()
@@ -212,17 +227,21 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         check_upgrade(desired, observed)
     primaries = [n.name for n in desired.servers if is_primary(observed, n)]
     if len(primaries) != 1 and spec.mode != "cluster":
-        listing = ", ".join(primaries) or "none"
+        listing = ", ".join(primaries) or tr("none")
         raise _refused(
-            f"exactly one server must be the primary, but found: {listing}",
+            tr("exactly one server must be the primary, but found: {listing}", listing=listing),
             spec.name,
-            "wait a minute until the Sentinels demote the former primary, then retry. Or see redkeep check",
+            tr(
+                "wait a minute until the Sentinels demote the former primary, then retry. Or see redkeep check"
+            ),
         )
 
 
 def cannot_log_in(name: str, view: Unreachable) -> RefusedError:
     return _refused(
-        f"cannot authenticate: {view.reason}", name, "set REDKEEP_PASSWORD to the server's password"
+        tr("cannot authenticate: {reason}", reason=view.reason),
+        name,
+        tr("set REDKEEP_PASSWORD to the server's password"),
     )
 
 
@@ -230,43 +249,60 @@ def _supervisor_obstacles(process: ProcessFacts) -> Iterator[str]:
     if process.supervisor == "container":
         yield IN_CONTAINER
     elif process.supervisor and not process.supervisor.endswith(".service"):
-        yield f"it is run by {process.supervisor}, which would start it again"
+        yield tr("it is run by {supervisor}, which would start it again", supervisor=process.supervisor)
 
 
 def _problems(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> Iterator[str]:
     """Yields what the user must correct, on the server or in the deployment file."""
     spec, facts = desired.spec, observed.facts.get(node.host)
     if not node.sentinel and bool(view.cluster) != (spec.mode == "cluster"):
-        yield f"it is {'' if view.cluster else 'not '}a Cluster node, but the deployment file has `mode: {spec.mode}`"
+        if view.cluster:
+            yield tr("it is a Cluster node, but the deployment file has `mode: {mode}`", mode=spec.mode)
+        else:
+            yield tr("it is not a Cluster node, but the deployment file has `mode: {mode}`", mode=spec.mode)
     elif view.cluster:
         yield from _cluster_problems(observed, view.cluster)
     elif len(desired.nodes) > 1 and facts and not _is_reachable(facts, node):
-        yield (
-            f"it does not listen on {node.network.bind[0]}, where the new servers connect to it: add this address to "
-            "its `bind`. Or, if all nodes are on one host, run Redkeep there with `hosts: [local]`"
+        yield tr(
+            "it does not listen on {address}, where the new servers connect to it: add this address to "
+            "its `bind`. Or, if all nodes are on one host, run Redkeep there with `hosts: [local]`",
+            address=node.network.bind[0],
         )
     if view.cluster and (problem := bus_problem(view.engine, node.engine)):
         yield problem
     if node.command[0].startswith(("/root/", "/home/", "/tmp/")):
-        yield f"Redkeep's services cannot run {node.command[0]} from that folder: write engine: {{source: bundled}}"
+        yield tr(
+            "Redkeep's services cannot run {command} from that folder: write engine: {{source: bundled}}",
+            command=node.command[0],
+        )
     our_passwords = {line.split()[1]: {w for w in line.split() if w[0] == "#"} for line in node.acl}
     for _, name, *rules in map(str.split, view.acl):
         if name != APP and name in our_passwords and our_passwords[name].isdisjoint(rules):
-            yield f"it has a user {name}, and Redkeep needs that name"
+            yield tr("it has a user {name}, and Redkeep needs that name", name=name)
     if node.sentinel:
         if [e.name for e in view.monitored] != [spec.name]:
-            names = ", ".join(e.name for e in view.monitored) or "nothing"
-            yield f"it watches {names}, but the deployment file has `name: {spec.name}`"
+            names = ", ".join(e.name for e in view.monitored) or tr("nothing")
+            yield tr(
+                "it watches {names}, but the deployment file has `name: {deployment}`",
+                names=names,
+                deployment=spec.name,
+            )
     elif is_passwordless(view) and spec.auth != "none":
-        yield "applications send no password: write `auth: none` and set the key `allow_from`, or set a password first"
+        yield tr(
+            "applications send no password: write `auth: none` and set the key `allow_from`, or set a password first"
+        )
     elif spec.auth == "none" and not is_passwordless(view):
-        yield "it has a password, but the deployment file has `auth: none`"
+        yield tr("it has a password, but the deployment file has `auth: none`")
     databases = int(node.settings.get("databases", "16"))
     used = [int(key[2:]) for key in view.info if key[:2] == "db" and key[2:].isdigit()]
     if used and max(used) >= databases:
-        yield f"it has keys in db{max(used)}: write settings: {{databases: {max(used) + 1}}}"
+        yield tr(
+            "it has keys in db{database}: write settings: {{databases: {number}}}",
+            database=max(used),
+            number=max(used) + 1,
+        )
     if view.info.get("rdb_last_bgsave_status", "ok") != "ok":
-        yield "it cannot write its data to disk (see its log)"
+        yield tr("it cannot write its data to disk (see its log)")
 
 
 def bus_problem(old: Engine, new: Engine) -> str:
@@ -276,8 +312,10 @@ def bus_problem(old: Engine, new: Engine) -> str:
     """
     ranges = ((Version(7, 2), Version(7, 2, 6)), (Version(7, 4), Version(7, 4, 2)))
     if old.version < Version(7, 0) and new.flavor == "redis" and any(a <= new.version < b for a, b in ranges):
-        return (
-            f"{old.name} does not understand the Cluster bus of {new.name}: write engine: {{source: bundled}}"
+        return tr(
+            "{old} does not understand the Cluster bus of {new}: write engine: {{source: bundled}}",
+            old=old.name,
+            new=new.name,
         )
     return ""
 
@@ -296,12 +334,13 @@ def _cluster_problems(observed: Observed, cluster: ClusterView) -> Iterator[str]
     # An entry without an address and slots is the old ID of a node, which ``apply`` removes later.
     others = [n for n in cluster.nodes if n.id not in members and (n.slots or "noaddr" not in n.flags)]
     if others:
-        yield (
-            f"its Cluster also has {listed(n.address for n in others)}. Start such a node if it is down, add its host "
-            "to the deployment file, or remove it with CLUSTER FORGET if it has no slots"
+        yield tr(
+            "its Cluster also has {others}. Start such a node if it is down, add its host "
+            "to the deployment file, or remove it with CLUSTER FORGET if it has no slots",
+            others=listed(n.address for n in others),
         )
     if cluster.me.migrating or cluster.me.importing or cluster.slots_assigned != SLOTS:
-        yield "its Cluster has hash slots that are being moved or have no owner: see redkeep check"
+        yield tr("its Cluster has hash slots that are being moved or have no owner: see redkeep check")
 
 
 def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
@@ -312,26 +351,40 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     if not old:
         return
     for engine, new in dict.fromkeys((v.engine, n.engine) for n, v in old if _is_upgrade(v.engine, n.engine)):
-        yield (
-            f"{engine.name} is upgraded to {new.name}. Once a new server is a primary, there is no way back to "
-            f"{engine.name}: only the old data folders, without later writes, still work with it"
+        yield tr(
+            "{engine} is upgraded to {new}. Once a new server is a primary, there is no way back to "
+            "{engine}: only the old data folders, without later writes, still work with it",
+            engine=engine.name,
+            new=new.name,
         )
     for node, _ in old:
         if is_primary(observed, node):
             yield from _downtime_notes(desired, observed, node)
     if refused := _refused_commands(desired, old):
-        yield (
-            f"these commands were used since the servers started, and will be refused: {', '.join(sorted(refused))}"
+        yield tr(
+            "these commands were used since the servers started, and will be refused: {refused}",
+            refused=", ".join(sorted(refused)),
         )
     if allowable := sorted(word for word in refused if not alternative_to(word)):
-        yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(allowable)}]}}"
+        yield tr(
+            "to allow such a command, add to the deployment file: application: {{allow: [{allowable}]}}",
+            allowable=", ".join(allowable),
+        )
     if hidden := _exposed_commands(desired, observed):
-        yield f"rename-command no longer hides {', '.join(hidden).upper()} from applications"
-    yield "CONFIG, SLOWLOG and other admin commands will be refused, also in scripts and monitoring"
-    yield "cached Lua scripts are gone: EVALSHA answers NOSCRIPT until the application loads the script again"
-    folders = listed(dict.fromkeys(view.config.get("dir", "its folder") for _, view in old), 3)
+        yield tr(
+            "rename-command no longer hides {commands} from applications", commands=", ".join(hidden).upper()
+        )
+    yield tr("CONFIG, SLOWLOG and other admin commands will be refused, also in scripts and monitoring")
+    yield tr(
+        "cached Lua scripts are gone: EVALSHA answers NOSCRIPT until the application loads the script again"
+    )
+    folders = listed(dict.fromkeys(view.config.get("dir", tr("its folder")) for _, view in old), 3)
     data = listed(dict.fromkeys(node.paths.data for node, _ in old), 1)
-    yield f"the data moves to {data}, and {folders} keeps an old copy: change jobs that read files there"
+    yield tr(
+        "the data moves to {data}, and {folders} keeps an old copy: change jobs that read files there",
+        data=data,
+        folders=folders,
+    )
     yield from setting_differences(desired, observed)
     yield from _starter_notes(desired, observed)
 
@@ -341,19 +394,24 @@ def _starter_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     starters = {name: process.starters for name, process in observed.adopted.items()}
     disabled = dict.fromkeys(str(item) for s in starters.values() for item in (*s.units, *s.lines))
     if disabled:
-        yield f"Redkeep disables what starts the old servers: {listed(disabled, 12)}"
+        yield tr("Redkeep disables what starts the old servers: {disabled}", disabled=listed(disabled, 12))
     if dependents := dict.fromkeys(name for s in starters.values() for name in s.required_by):
-        yield f"services that require the old service go on running, and still start at boot: {listed(dependents, 12)}"
+        yield tr(
+            "services that require the old service go on running, and still start at boot: {dependents}",
+            dependents=listed(dependents, 12),
+        )
     own_files = [n for n in desired.nodes if n.name in starters and starters[n.name].own_config]
     if copies := dict.fromkeys(f"{node.paths.folder}/{ORIGINAL_CONFIG}" for node in own_files):
-        yield (
+        yield tr(
             "each old configuration file may be rewritten (CONFIG REWRITE), and gets a last line with which no script "
-            f"or panel can start the old server. The original is kept as {listed(copies, 1)}"
+            "or panel can start the old server. The original is kept as {copies}",
+            copies=listed(copies, 1),
         )
     if unclear := dict.fromkeys(str(line) for s in starters.values() for line in s.unclear):
-        yield (
-            f"Redkeep cannot tell which server these commands start: {listed(unclear, 12)}. It disables them "
-            "with the last old server of their host, unless other servers run there"
+        yield tr(
+            "Redkeep cannot tell which server these commands start: {unclear}. It disables them "
+            "with the last old server of their host, unless other servers run there",
+            unclear=listed(unclear, 12),
         )
 
 
@@ -391,19 +449,28 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
     address = f"{node.network.for_clients}:{node.port}"
     cluster = observed.views[node.name].cluster
     if restarts_in_place(desired, observed, node):
-        limit = ", or until the Sentinels have promoted a replica" if desired.sentinels else ""
-        yield f"{address} does not answer while it starts again with its data{limit}"
+        limit = tr(", or until the Sentinels have promoted a replica") if desired.sentinels else ""
+        yield tr(
+            "{address} does not answer while it starts again with its data{limit}",
+            address=address,
+            limit=limit,
+        )
     elif cluster:
-        yield "in each shard, a replica becomes the primary: writes pause for a moment, and clients are redirected"
+        yield tr(
+            "in each shard, a replica becomes the primary: writes pause for a moment, and clients are redirected"
+        )
     else:
-        yield (
+        yield tr(
             "applications that use Sentinel reconnect twice, once for each switchover. Those that have the address "
-            f"{address} in their settings cannot write while that server is replaced"
+            "{address} in their settings cannot write while that server is replaced",
+            address=address,
         )
     if cluster and cluster.me.address.host not in ("", node.network.for_clients):
-        yield (
-            f"the Cluster sends applications to {node.network.for_clients}, and no longer to {cluster.me.address.host}. "
-            "Lettuce follows only if its topology refresh is on"
+        yield tr(
+            "the Cluster sends applications to {address}, and no longer to {before}. "
+            "Lettuce follows only if its topology refresh is on",
+            address=node.network.for_clients,
+            before=cluster.me.address.host,
         )
     announced = {
         f"{entry.address.host}:{entry.address.port}"
@@ -412,8 +479,12 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
         for entry in view.monitored
     }
     if wrong := sorted(announced - {address}):
-        yield f"the Sentinels send applications to {address}, and no longer to {', '.join(wrong)}"
+        yield tr(
+            "the Sentinels send applications to {address}, and no longer to {before}",
+            address=address,
+            before=", ".join(wrong),
+        )
 
 
 def _refused(what: str, where: str, hint: str) -> RefusedError:
-    return RefusedError(f"{what}; nothing was changed", where=where, next=hint)
+    return RefusedError(tr("{what}; nothing was changed", what=what), where=where, next=hint)

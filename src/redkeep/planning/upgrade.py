@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
@@ -35,17 +36,21 @@ def upgrade_reason(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
     """Returns why the server must restart with another engine (installed or not yet), or an empty string."""
     running, request = view.engine, host.engine_request
     if host.engine is None and running.flavor != request.flavor:
-        return f"it runs {running}, and {request} is wanted"
+        return tr("it runs {running}, and {wanted} is wanted", running=running, wanted=request)
     if host.engine is None and request.source not in ("bundled", "tarball"):
         # The exact version is unknown until the package is installed.
         pinned = re.search(r"\d+(\.\d+)+", (request.version or "").rpartition(":")[2])
         version_matches = pinned is None or f"{running.version}.".startswith(f"{pinned[0]}.")
-        return "" if version_matches else f"it runs {running}, and {request} is wanted"
+        return (
+            ""
+            if version_matches
+            else tr("it runs {running}, and {wanted} is wanted", running=running, wanted=request)
+        )
     if not _same_version(node.engine, running):
-        return f"it runs {running}, and {node.engine} is wanted"
+        return tr("it runs {running}, and {wanted} is wanted", running=running, wanted=node.engine)
     path = view.info.get("executable", "")
     if host.engine is not None and path and path != node.command[0]:
-        return f"it runs {path}, and {node.command[0]} is wanted"
+        return tr("it runs {running}, and {wanted} is wanted", running=path, wanted=node.command[0])
     return ""
 
 
@@ -70,9 +75,14 @@ def suggested_restarts(desired: Desired, observed: Observed) -> Iterator[str]:
         if view is None or engine is None or not _same_version(node.engine, view.engine):
             continue
         if not _same_version(view.engine, engine):
-            outdated.setdefault(f"{view.engine} runs, and {engine} is installed", []).append(node.name)
+            what = tr("{running} runs, and {installed} is installed", running=view.engine, installed=engine)
+            outdated.setdefault(what, []).append(node.name)
     for what, names in outdated.items():
-        yield f"{what}: {', '.join(names)}. To use the installed version, one server at a time: redkeep restart"
+        yield tr(
+            "{what}: {names}. To use the installed version, one server at a time: redkeep restart",
+            what=what,
+            names=", ".join(names),
+        )
 
 
 def check_upgrade(desired: Desired, observed: Observed) -> None:
@@ -85,8 +95,16 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
         if view is None or _same_version(view.engine, node.engine) or node.engine.loads_from(view.engine):
             continue
         raise RefusedError(
-            f"{node.engine} cannot load the data of {view.engine}: it reads snapshots up to RDB version "
-            f"{node.engine.reads_rdb_of(view.engine)}, but the data has version {view.engine.rdb_version}",
-            where=f"{node.name}: engine in the deployment file",
-            next="keep or upgrade the engine. To downgrade, create a new deployment and copy the keys; nothing was changed",
+            tr(
+                "{engine} cannot load the data of {running}: it reads snapshots up to RDB version "
+                "{limit}, but the data has version {rdb_version}",
+                engine=node.engine,
+                running=view.engine,
+                limit=node.engine.reads_rdb_of(view.engine),
+                rdb_version=view.engine.rdb_version,
+            ),
+            where=tr("{node}: engine in the deployment file", node=node.name),
+            next=tr(
+                "keep or upgrade the engine. To downgrade, create a new deployment and copy the keys; nothing was changed"
+            ),
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView, Observed
@@ -28,7 +29,12 @@ def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
     for host, facts in observed.facts.items():
         used = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
         if facts.disk_free < used:
-            text = f"{host}: {human(facts.disk_free)} of free disk space; a snapshot can need {human(used)}. Make room there"
+            text = tr(
+                "{host}: {disk_free} of free disk space; a snapshot can need {used}. Make room there",
+                host=host,
+                disk_free=human(facts.disk_free),
+                used=human(used),
+            )
             yield WriteWarning(False, text)
 
 
@@ -41,13 +47,27 @@ def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
     )
     evicts = policy.startswith("allkeys-") or (policy != "noeviction" and has_keys_with_ttl)
     if limit and view.memory >= limit * NEARLY_FULL and not evicts:
-        used = f"{human(view.memory)} of {human(limit)}"
-        hint = "Raise `maxmemory` in the deployment file, then run redkeep apply"
+        used = tr("{memory} of {limit}", memory=human(view.memory), limit=human(limit))
+        hint = tr("Raise `maxmemory` in the deployment file, then run redkeep apply")
         if view.memory >= limit:
-            yield WriteWarning(True, f"{name} refuses writes: its memory is full ({used}). {hint}")
+            yield WriteWarning(
+                True,
+                tr(
+                    "{name} refuses writes: its memory is full ({used}). {hint}",
+                    name=name,
+                    used=used,
+                    hint=hint,
+                ),
+            )
         else:
             yield WriteWarning(
-                False, f"{name} will soon refuse writes: its memory is nearly full ({used}). {hint}"
+                False,
+                tr(
+                    "{name} will soon refuse writes: its memory is nearly full ({used}). {hint}",
+                    name=name,
+                    used=used,
+                    hint=hint,
+                ),
             )
     saves = view.config.get("save", "") != ""
     stops_on_error = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
@@ -55,7 +75,8 @@ def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
         info.get("rdb_last_bgsave_status") == "err" and stops_on_error
     ):
         yield WriteWarning(
-            True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check"
+            True,
+            tr("{name} refuses writes: it cannot save to its disk. For details: redkeep check", name=name),
         )
 
 

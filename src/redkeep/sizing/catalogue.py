@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note, ignore
 from redkeep.model.typedtext import decode, parse_number
 from redkeep.model.values import Value
@@ -55,8 +56,10 @@ def of_clouds(types: Sequence[HostType], clouds: Sequence[str]) -> list[HostType
     known = dict.fromkeys(cloud_key(type_.provider) for type_ in types)
     wanted = dict.fromkeys(map(cloud_key, clouds))
     if unknown := [cloud for cloud in wanted if cloud not in known]:
-        hint = f"choose one of {', '.join(known)}, or add its types with --import FILE"
-        raise UsageError(f"no server types of {unknown[0][:60]!r}", where="--cloud", next=hint)
+        hint = tr("choose one of {known}, or add its types with --import FILE", known=", ".join(known))
+        raise UsageError(
+            tr("no server types of {cloud!r}", cloud=unknown[0][:60]), where="--cloud", next=hint
+        )
     return [type_ for cloud in wanted for type_ in types if cloud_key(type_.provider) == cloud]
 
 
@@ -69,16 +72,16 @@ def catalogue(files: Iterable[Path], emit: Emit = ignore) -> list[HostType]:
     locations: dict[tuple[str, str], str] = {}
     for file in (BUILT_IN_TYPES, *files):
         try:
-            for number, cells in _read_rows(file, lambda text: emit(Note(f"warning  {text}"))):
+            for number, cells in _read_rows(file, lambda text: emit(Note(tr("warning  {text}", text=text)))):
                 key = (cloud_key(cells.get("provider", "")), cells.get("type", "").casefold())
                 row = merged.setdefault(key, {})
                 row |= cells | {name: row[name] for name in ("provider", "type") if name in row}
                 locations[key] = f"{file}:{number}"
         except (OSError, ValueError, csv.Error, RecursionError) as error:
             raise UsageError(
-                f"cannot read the server types: {error}",
+                tr("cannot read the server types: {error}", error=error),
                 where=str(file),
-                next="see docs/size.md for the formats",
+                next=tr("see docs/size.md for the formats"),
             ) from None
     return [_parse_row(row, locations[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
 
@@ -87,7 +90,9 @@ def _read_rows(file: Path, warn: Callable[[str], None]) -> Iterator[tuple[int, R
     """Yields (line or entry number, values) for each CSV line or JSON entry that is not empty."""
     data = file.read_bytes()
     if data.startswith(_WORKBOOKS):
-        raise UsageError("this is a workbook, not a text file", where=str(file), next="save the sheet as CSV")
+        raise UsageError(
+            tr("this is a workbook, not a text file"), where=str(file), next=tr("save the sheet as CSV")
+        )
     text = decode(data)
     if re.match(r'\s*(\{|\[\s*[]["{])', text):
         numbered = list(enumerate(response_rows(json.loads(text), file.stem), 1))
@@ -96,7 +101,7 @@ def _read_rows(file: Path, warn: Callable[[str], None]) -> Iterator[tuple[int, R
     for number, row in numbered:
         cells = {column: str(value).strip() for column, value in row.items() if value}
         if not "".join(cells.values()).isprintable():
-            raise ValueError(f"entry {number} contains control characters")
+            raise ValueError(tr("entry {number} contains control characters", number=number))
         yield number, cells
 
 
@@ -118,9 +123,11 @@ def _parse_row(row: Mapping[str, str], where: str) -> HostType:
             _number(row.get("operations_per_second", "0")),
         )
     except KeyError as error:
-        hint = "a new type needs these columns: provider,type,vcpu,memory_gib"
-        raise UsageError(f"this type has no {error.args[0]} value", where=where, next=hint) from None
+        hint = tr("a new type needs these columns: provider,type,vcpu,memory_gib")
+        raise UsageError(
+            tr("this type has no {column} value", column=error.args[0]), where=where, next=hint
+        ) from None
     except ValueError as error:
         raise UsageError(
-            str(error), where=where, next="write it like 1500 or 1.5, or leave it empty"
+            str(error), where=where, next=tr("write it like 1500 or 1.5, or leave it empty")
         ) from None

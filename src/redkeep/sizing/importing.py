@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from redkeep.messages import tr
+
 Row = dict[str, str]
 
 
@@ -29,9 +31,11 @@ def response_rows(response: Any, file_name: str) -> list[Row]:
             if "PriceInfo" in response:
                 return [_alibaba_price_row(response["PriceInfo"]["Price"], file_name)]
         except (KeyError, TypeError, AttributeError) as error:
-            raise ValueError(f"a field is missing or has an unexpected type: {error}") from None
+            raise ValueError(
+                tr("a field is missing or has an unexpected type: {error}", error=error)
+            ) from None
     raise ValueError(
-        "not a response of DescribeZoneInstanceConfigInfos, DescribeInstanceTypes or DescribePrice"
+        tr("not a response of DescribeZoneInstanceConfigInfos, DescribeInstanceTypes or DescribePrice")
     )
 
 
@@ -82,7 +86,9 @@ def _alibaba_row(item: Mapping[str, Any]) -> Row:
 def _alibaba_price_row(price: Mapping[str, Any], host_type: str) -> Row:
     if not host_type.startswith("ecs."):
         raise ValueError(
-            "this response does not name the host type, so use the type as the file name: ecs.g7.large.json"
+            tr(
+                "this response does not name the host type, so use the type as the file name: ecs.g7.large.json"
+            )
         )
     parts = price.get("DetailInfos", {}).get("DetailInfo", [])
     instance_price = next(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.finding import by_key
 from redkeep.model.values import Value
@@ -210,19 +211,19 @@ def _layout(demand: Demand, type_: HostType, mode: Mode, hosts: int) -> HostLayo
     bits = 8 * (network_operations * (demand.value_bytes + _PROTOCOL_BYTES) + packets * _HEADER_BYTES)
     max_operations = (type_.operations or _CORE_OPERATIONS) * min(1, type_.vcpu / servers_per_host)
     limits = {
-        "memory": maxmemory * _MAX_FILL / data,
-        "CPU core": max_operations / operations if operations else math.inf,
-        "packets": _headroom(type_.packets, packets),
-        "bandwidth": _headroom(type_.gbps * 1e9, bits),
-        "connections": _headroom(maxclients, demand.connections),
+        tr_in("resource", "memory"): maxmemory * _MAX_FILL / data,
+        tr("CPU core"): max_operations / operations if operations else math.inf,
+        tr_in("resource", "packets"): _headroom(type_.packets, packets),
+        tr_in("resource", "bandwidth"): _headroom(type_.gbps * 1e9, bits),
+        tr_in("resource", "connections"): _headroom(maxclients, demand.connections),
     }
     memory = {
-        "data": servers_per_host * data,
-        "copy-on-write in a save": round(servers_per_host * data * copied_share),
-        "replication buffers": servers_per_host * replication_bytes,
-        "connection buffers": servers_per_host * client_bytes,
-        "fragmentation": round(servers_per_host * data * _FRAGMENTATION),
-        "system": system_bytes,
+        tr_in("resource", "data"): servers_per_host * data,
+        tr("copy-on-write in a save"): round(servers_per_host * data * copied_share),
+        tr("replication buffers"): servers_per_host * replication_bytes,
+        tr("connection buffers"): servers_per_host * client_bytes,
+        tr_in("resource", "fragmentation"): round(servers_per_host * data * _FRAGMENTATION),
+        tr_in("resource", "system"): system_bytes,
     }
     tightest_first = tuple(sorted(limits.items(), key=lambda limit: limit[1]))
     return HostLayout(type_, mode, hosts, data, maxmemory, memory, tightest_first, settings)

@@ -9,6 +9,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
+from redkeep.model.finding import either
 from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain, yes_or_no
 from redkeep.sizing.importing import Row
 
@@ -71,7 +73,14 @@ def table_rows(text: str, file: str, warn: Callable[[str], None]) -> list[tuple[
             if delimiter != "," and currency and currency not in _POINT_CURRENCIES:
                 _number(price, "price_month", "", f"{file}:{line}")  # raises an error with both readings
             warn(
-                f"{file}:{line}: the price {price} is read as {float(price):g}, not as {price.replace('.', '')}"
+                tr(
+                    "{file}:{line}: the price {price} is read as {value:g}, not as {other}",
+                    file=file,
+                    line=line,
+                    price=price,
+                    value=float(price),
+                    other=price.replace(".", ""),
+                )
             )
         for column in _UNITS.keys() & row.keys():
             row[column] = _number(row[column], column, decimal, f"{file}:{line}")
@@ -87,9 +96,22 @@ def _warn_of_headings(headings: list[str], where: str, warn: Callable[[str], Non
         if column or not heading or _NOTES.fullmatch(heading):
             continue
         if close := difflib.get_close_matches(re.sub(r"[\W_]", "", heading.lower()), missing, 1, 0.7):
-            warn(f"{where}: the column {heading!r} is ignored; did you mean {missing[close[0]]}?")
+            warn(
+                tr(
+                    "{where}: the column {heading!r} is ignored; did you mean {similar}?",
+                    where=where,
+                    heading=heading,
+                    similar=missing[close[0]],
+                )
+            )
         elif "price_month" not in header:
-            warn(f"{where}: the column {heading!r} is ignored; prices belong in a column price_month")
+            warn(
+                tr(
+                    "{where}: the column {heading!r} is ignored; prices belong in a column price_month",
+                    where=where,
+                    heading=heading,
+                )
+            )
 
 
 def _check_split_numbers(
@@ -106,12 +128,19 @@ def _check_split_numbers(
         if not (thousands or cents) or joined not in plain(line):
             continue
         heading = plain(headings[i])
-        what = f"{joined} may be one number, or {header[i - 1]} and the column {heading!r}"
-        hint = f'write "{joined}" in quotes if it is one number; otherwise put a space after the comma'
+        what = tr(
+            "{text} may be one number, or {column} and the column {heading!r}",
+            text=joined,
+            column=header[i - 1],
+            heading=heading,
+        )
+        hint = tr(
+            'write "{text}" in quotes if it is one number; otherwise put a space after the comma', text=joined
+        )
         if thousands and (not heading or _NOTES.fullmatch(heading)):
             raise UsageError(what, where=where, next=hint)
         if header[i - 1] == "price_month" and (thousands or not heading or _NOTES.fullmatch(heading)):
-            warn(f"{where}: {what}. It is read as two values; {hint}")
+            warn(tr("{where}: {what}. It is read as two values; {hint}", where=where, what=what, hint=hint))
 
 
 def _warn_of_repeats(rows: Iterable[tuple[int, Row]], file: str, warn: Callable[[str], None]) -> None:
@@ -123,7 +152,16 @@ def _warn_of_repeats(rows: Iterable[tuple[int, Row]], file: str, warn: Callable[
             first, other = earlier.get(key, (line, value))
             if (float(other) != float(value)) if column in _UNITS else other != value:
                 warn(
-                    f"{file}:{line}: {name!r} has {column} {other} in line {first} and {value} here; the last counts"
+                    tr(
+                        "{file}:{line}: {name!r} has {column} {other} in line {first} and {value} here; the last counts",
+                        file=file,
+                        line=line,
+                        name=name,
+                        column=column,
+                        other=other,
+                        first=first,
+                        value=value,
+                    )
                 )
             earlier[key] = line, value
 
@@ -151,18 +189,22 @@ def _find_header(text: str, file: str) -> tuple[str, int, list[str]]:
                 continue
             where = f"{file}:{line}"
             if twice := [column for column in _COLUMNS if header.count(column) > 1]:
-                raise UsageError(f"two columns are named {twice[0]}", where=where, next="remove one of them")
+                raise UsageError(
+                    tr("two columns are named {column}", column=twice[0]),
+                    where=where,
+                    next=tr("remove one of them"),
+                )
             for cell, column in zip(cells, header, strict=True):
                 if not column and plain(cell).lower() == "price" and "price_month" not in header:
-                    hint = "if these are prices per month, name the column price_month"
-                    raise UsageError("the column price does not say for how long", where=where, next=hint)
+                    hint = tr("if these are prices per month, name the column price_month")
+                    raise UsageError(tr("the column price does not say for how long"), where=where, next=hint)
             while not plain(cells[-1]):  # a delimiter at the end of the line makes no column
                 cells.pop()
             return delimiter, line, cells
     raise UsageError(
-        "no line names the columns provider and type",
+        tr("no line names the columns provider and type"),
         where=file,
-        next="add a header line, such as: provider,type,vcpu,memory_gib,currency,price_month",
+        next=tr("add a header line, such as: provider,type,vcpu,memory_gib,currency,price_month"),
     )
 
 
@@ -180,8 +222,8 @@ def _row(header: list[str], cells: list[str], where: str) -> Row:
     ):
         return {}
     if any(cells[len(header) :]):
-        hint = 'put a value that contains the delimiter in quotes, such as "1,500"'
-        raise UsageError("this line has more columns than the header line", where=where, next=hint)
+        hint = tr('put a value that contains the delimiter in quotes, such as "1,500"')
+        raise UsageError(tr("this line has more columns than the header line"), where=where, next=hint)
     row = {
         column: cell
         for column, cell in zip(header, cells, strict=False)
@@ -192,7 +234,9 @@ def _row(header: list[str], cells: list[str], where: str) -> Row:
     if "for_sale" in row:
         if (for_sale := yes_or_no(row["for_sale"])) is None:
             raise UsageError(
-                f"for_sale is not yes or no: {row['for_sale']!r}", where=where, next="write yes or no"
+                tr("for_sale is not yes or no: {for_sale!r}", for_sale=row["for_sale"]),
+                where=where,
+                next=tr("write yes or no"),
             )
         row["for_sale"] = "yes" if for_sale else "no"
     for column in _UNITS.keys() & row.keys():
@@ -206,8 +250,10 @@ def _row(header: list[str], cells: list[str], where: str) -> Row:
             and one not in _SHARED_SIGNS.get(other, ())
             and other not in _SHARED_SIGNS.get(one, ())
         ):
-            what = f"the price is in {sign[0]}, but the column currency says {given!r}"
-            raise UsageError(what, where=where, next="correct one of them")
+            what = tr(
+                "the price is in {sign}, but the column currency says {given!r}", sign=sign[0], given=given
+            )
+            raise UsageError(what, where=where, next=tr("correct one of them"))
     if currency := row.get("currency", "").upper():
         row["currency"] = _CURRENCIES.get(currency, currency)
     return row
@@ -235,9 +281,9 @@ def _number(text: str, column: str, decimal: str, where: str) -> str:
         return f"{parse_number(text, decimal):f}"
     except AmbiguousNumber as error:
         raise UsageError(
-            f"{column}: {error}", where=where, next=f"write {' or '.join(error.readings)}"
+            f"{column}: {error}", where=where, next=tr("write {value}", value=either(error.readings))
         ) from None
     except ValueError:
         shown = text[:80] if text.isprintable() else repr(text[:80])
-        hint = f"write {column} like 1500 or 1.5, or leave it empty"
-        raise UsageError(f"not a number: {shown}", where=where, next=hint) from None
+        hint = tr("write {column} like 1500 or 1.5, or leave it empty", column=column)
+        raise UsageError(tr("not a number: {text}", text=shown), where=where, next=hint) from None

@@ -14,6 +14,7 @@ from redkeep.keys.copying import copy_keys
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.keys.tempserver import Binary, LoadOptions, run_temporary_server
 from redkeep.keys.values import KeyInfo, key_infos
+from redkeep.messages import tr, tr_in
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.model.slots import key_slot
 from redkeep.model.targets import Access
@@ -26,7 +27,7 @@ _MAX_SCANNED = 1_000_000
 #: Maximum number of keys from which the sample is chosen.
 _MAX_CANDIDATES = 40_000
 _SCAN_COUNT = 500
-_DESCRIBE_INSTEAD = "describe your keys instead: redkeep size --keys 10M --value 200B"
+_DESCRIBE_INSTEAD = tr("describe your keys instead: redkeep size --keys 10M --value 200B")
 #: Larger keys are not copied into the sample. For them, the size that the source reports is used.
 _LARGE_BYTES = 1 << 20
 
@@ -48,7 +49,7 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
         await source.refresh()
         total = sum(source.databases.values())
         if total < 2:
-            raise UsageError("the deployment has no keys to measure", where=url, next=_DESCRIBE_INSTEAD)
+            raise UsageError(tr("the deployment has no keys to measure"), where=url, next=_DESCRIBE_INSTEAD)
         _warn_of_databases(source, emit)
         candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
         candidates.sort(key=lambda k: k.info.memory)
@@ -95,7 +96,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
                     bytes_by_slot[key_slot(info.key)] += info.memory
                 count += len(infos)
                 scanned += len(keys)
-                emit(Progress("reading sizes", count, min(total, _MAX_SCANNED), "keys"))
+                emit(Progress(tr("reading sizes"), count, min(total, _MAX_SCANNED), tr_in("unit", "keys")))
                 if cursor == b"0":
                     break
     mean, largest_slot = bytes_by_slot.total() / count, max(bytes_by_slot.values())
@@ -115,12 +116,14 @@ async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Memo
         try:
             with file.open("rb") as stream:
                 if not stream.read(6).startswith((b"REDIS", b"VALKEY")):
-                    hint = "give a dump.rdb, or the URL of a running server"
-                    raise UsageError("this is not an RDB file", where=str(file), next=hint)
+                    hint = tr("give a dump.rdb, or the URL of a running server")
+                    raise UsageError(tr("this is not an RDB file"), where=str(file), next=hint)
             shutil.copyfile(file, Path(folder) / "dump.rdb")
         except OSError as error:
             raise UsageError(
-                f"cannot read this file: {error.strerror}", where=str(file), next="check the path"
+                tr("cannot read this file: {reason}", reason=error.strerror),
+                where=str(file),
+                next=tr("check the path"),
             ) from None
         async with run_temporary_server(Path(folder), binary, LoadOptions(), emit) as engine:
             loaded = await engine.primaries()
@@ -128,11 +131,18 @@ async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Memo
             node = loaded.nodes[0]
             total = sum(counts["keys"] for counts in node.keyspace.values())
             if not total:
-                raise UsageError("the file has no keys", where=str(file), next=_DESCRIBE_INSTEAD)
+                raise UsageError(tr("the file has no keys"), where=str(file), next=_DESCRIBE_INSTEAD)
             fixed = int(node.info["used_memory_startup"])
             return total, MemoryModel(fixed, (await used_memory(node.client, 0) - fixed) / total, total)
 
 
 def _warn_of_databases(source: Primaries, emit: Emit) -> None:
     if highest := max(source.databases, default=0):
-        emit(Note(f"warning: database {highest} has keys. Before Valkey 9, a Cluster has only database 0."))
+        emit(
+            Note(
+                tr(
+                    "warning: database {number} has keys. Before Valkey 9, a Cluster has only database 0.",
+                    number=highest,
+                )
+            )
+        )

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.sizes import parse_size
 from redkeep.model.typedtext import parse_number, plain
 from redkeep.model.values import Value
@@ -90,7 +91,7 @@ def parse_count(text: str) -> int:
     """Parses ``1,500``, ``1.5e6``, ``20k``, ``10M``, ``1B`` (a billion) or ``500万``. Raises ``ValueError``."""
     match = re.fullmatch(r"(.*\d) ?(\D*)", plain(text).lower().removesuffix("/s"))
     if not match or match[2] not in _FACTORS:
-        raise ValueError(f"not a number: {text}")
+        raise ValueError(tr("not a number: {text}", text=text))
     # A count has no fraction, so without a unit the separator in 1,500 and 1.500 marks thousands.
     with_unit, without_unit = ("", ".") if "," in match[1] else (".", ",")
     return int(parse_number(match[1], with_unit if match[2] else without_unit) * _FACTORS[match[2]])
@@ -107,30 +108,37 @@ def parse(keys: str, value: str, *, name_bytes: int = 20, expires: bool = False)
         counts = parse_count(keys), parse_count(match["elements"] or "1")
         shape = Shape(kind, *counts, parse_size(match["size"]), name_bytes, expires)
     except ValueError as error:
-        hint = "write it like --keys 10M --value 200B, or --keys 1M --value hash:10x50B"
+        hint = tr("write it like --keys 10M --value 200B, or --keys 1M --value hash:10x50B")
         raise UsageError(str(error), where=where, next=hint) from None
     needs_elements = kind != "string"
     if kind not in KINDS or needs_elements != bool(match["elements"]):
-        hint = f"write SIZE for a string, or KIND:ELEMENTSxSIZE for {', '.join(KINDS[1:])}: hash:10x50B"
-        raise UsageError(f"invalid --value: {value}", where=where, next=hint)
+        hint = tr(
+            "write SIZE for a string, or KIND:ELEMENTSxSIZE for {kinds}: hash:10x50B",
+            kinds=", ".join(KINDS[1:]),
+        )
+        raise UsageError(tr("invalid --value: {value}", value=value), where=where, next=hint)
     if not shape.keys or not shape.elements or not shape.size:
-        raise UsageError("nothing to measure", where=where, next="write numbers above 0")
+        raise UsageError(tr("nothing to measure"), where=where, next=tr("write numbers above 0"))
     if shape.size > 512 << 20:
-        hint = "--value is the size of one value. For the size of all data, use --data"
-        raise UsageError("servers refuse values above 512 MiB", where=where, next=hint)
+        hint = tr("--value is the size of one value. For the size of all data, use --data")
+        raise UsageError(tr("servers refuse values above 512 MiB"), where=where, next=hint)
     if kind in ("set", "zset") and shape.elements > 256**shape.size:
-        what = f"{shape.elements:,} different elements do not fit into {shape.size} bytes each"
-        raise UsageError(what, where=where, next="write a larger size")
+        what = tr(
+            "{elements:,} different elements do not fit into {size} bytes each",
+            elements=shape.elements,
+            size=shape.size,
+        )
+        raise UsageError(what, where=where, next=tr("write a larger size"))
     return shape
 
 
 def parse_data(text: str) -> int:
     """Parses the size of all data. As in the output of INFO, 20G is the same as 20GB. Raises ``UsageError``."""
-    hint = "write it like 20GB or 500MB: used_memory in the output of INFO memory"
+    hint = tr("write it like 20GB or 500MB: used_memory in the output of INFO memory")
     try:
         size = parse_size(re.sub(r"(?i)(?<=[kmgt])$", "b", plain(text).strip()))
     except ValueError as error:
         raise UsageError(str(error), where="--data", next=hint) from None
     if not 1 << 20 <= size <= 1 << 50:
-        raise UsageError(f"not between 1MB and 1024TB: {text[:60]}", where="--data", next=hint)
+        raise UsageError(tr("not between 1MB and 1024TB: {text}", text=text[:60]), where="--data", next=hint)
     return size

@@ -10,6 +10,7 @@ from typing import Any
 
 from redkeep.errors import RefusedError
 from redkeep.keys.tempserver import binary_at
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Engine
 from redkeep.model.events import Emit, Note
@@ -75,11 +76,11 @@ class SizingResult(Value):
         """Returns a deployment file, with placeholder addresses, for the best layout."""
         best = self.options[0]
         if not best.fits:
-            hint = (
+            hint = tr(
                 "redkeep size without --write shows what is missing; --import FILE adds larger server types"
             )
             raise RefusedError(
-                f"no server type is enough for mode {best.mode}, so no file was written",
+                tr("no server type is enough for mode {mode}, so no file was written", mode=best.mode),
                 where="redkeep size",
                 next=hint,
             )
@@ -98,11 +99,34 @@ class SizingResult(Value):
 def explain_layout(option: HostLayout) -> str:
     """Describes how much data each primary holds, and how much growth the two tightest limits allow."""
     (resource, factor), (next_resource, next_factor) = option.limits[:2]
-    data = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
+    data = tr(
+        "{data} of data in each primary, maxmemory {maxmemory}",
+        data=human(option.data),
+        maxmemory=human(option.maxmemory),
+    )
     if not option.fits:
-        return f"{data}; the {resource} limit allows only {factor:.0%} of what is needed"
-    text = f"{data}; the {resource} limit allows {factor:.1f} times as much"
-    return f"{text}, the {next_resource} limit {next_factor:.1f} times" if next_factor < math.inf else text
+        return tr(
+            "{data}; the {resource} limit allows only {factor:.0%} of what is needed",
+            data=data,
+            resource=resource,
+            factor=factor,
+        )
+    text = tr(
+        "{data}; the {resource} limit allows {factor:.1f} times as much",
+        data=data,
+        resource=resource,
+        factor=factor,
+    )
+    return (
+        tr(
+            "{text}, the {next_resource} limit {next_factor:.1f} times",
+            text=text,
+            next_resource=next_resource,
+            next_factor=next_factor,
+        )
+        if next_factor < math.inf
+        else text
+    )
 
 
 async def size(
@@ -131,7 +155,7 @@ async def size(
     imported_first = sorted(host_types, key=lambda type_: type_ in built_in)
     host_types = of_clouds(host_types, clouds or [type_.provider for type_ in imported_first])
     binary = await binary_at(server, emit)
-    emit(Note(f"Measuring a sample in {binary.engine} on this computer."))
+    emit(Note(tr("Measuring a sample in {engine} on this computer.", engine=binary.engine)))
     if shapes:
         keys = sum(s.keys for s in shapes)
         async with empty_server(binary, emit) as engine:

@@ -15,6 +15,7 @@ from typing import Any
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.sessions import Sessions
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, ApprovalKind, Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.health import Health
@@ -74,7 +75,7 @@ _MAX_EXTRA_ROUNDS = 3
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", "open", "close", ""}
 )
-_ROTATION_PAUSED = "old and new passwords and certificates both work; run the command again to continue"
+_ROTATION_PAUSED = tr("old and new passwords and certificates both work; run the command again to continue")
 
 ShowPlan = Callable[[PlanReport], None]
 #: Hook that runs once the hosts match the deployment file. ``backup/`` uses it to install its timers.
@@ -196,15 +197,21 @@ async def _ensure_primary(deployment: Deployment, state: State, approve: Approve
     if node is None:
         return
     risk = RefusedError(
-        f"no server accepts writes, and {', '.join(missing)} cannot be reached: {node.name} would become the primary",
-        where="writes that only the missing servers have would be lost",
-        next="start the missing servers, or write accept_risk: true into the deployment file, and run redkeep apply again",
+        tr(
+            "no server accepts writes, and {missing} cannot be reached: {node} would become the primary",
+            missing=", ".join(missing),
+            node=node.name,
+        ),
+        where=tr("writes that only the missing servers have would be lost"),
+        next=tr(
+            "start the missing servers, or write accept_risk: true into the deployment file, and run redkeep apply again"
+        ),
     )
     await confirm_risk(approve, risk, deployment.spec)
     async with deployment.locked("apply"):
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
         await ACTIONS["promote"](context, node.step("replicate", "promote", ""))
-    emit(Note(f"{node.name} is the primary now, and accepts writes"))
+    emit(Note(tr("{node} is the primary now, and accepts writes", node=node.name)))
 
 
 async def run_plan(
@@ -363,11 +370,14 @@ def _check_removals(deployment: Deployment, state: State) -> None:
     hosts = dict.fromkeys(n.host for n in unknown)
     records = deployment.membership.removed_hosts
     logins = {host: records.get(host, {}).get("entry", {}).get("ssh", "") for host in hosts}
-    details = ", ".join(f"{host} is {login}" for host, login in logins.items() if login)
+    details = ", ".join(
+        tr("{host} is {login}", host=host, login=login) for host, login in logins.items() if login
+    )
     raise RefusedError(
-        f"{names}: added from another computer, but missing from this deployment file",
-        where=f"{deployment.file} might be an older copy" + (f" ({details})" if details else ""),
-        next="to keep them, get the current file. To remove them: redkeep apply "
+        tr("{names}: added from another computer, but missing from this deployment file", names=names),
+        where=tr("{file} might be an older copy", file=deployment.file)
+        + (f" ({details})" if details else ""),
+        next=tr("to keep them, get the current file. To remove them: redkeep apply ")
         + " ".join(f"--remove {host}" for host in hosts),
     )
 
@@ -384,7 +394,14 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     secrets, role = deployment.secrets_file, "replication"
     if lost and role not in secrets.phases and role not in secrets.external_roles:
         deployment.secrets_file = begin_rotation(secrets, {role: make_password()})
-        emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
+        emit(
+            Note(
+                tr(
+                    "the replication password changes, since {lost} may still be running",
+                    lost=", ".join(lost),
+                )
+            )
+        )
 
 
 async def _stop_old_servers(
@@ -402,8 +419,8 @@ async def _stop_old_servers(
     }
     targets = {**returned, **with_old_servers}
     names = ", ".join(targets)
-    approval = Approval("ordinary", f"stop the old servers of {names}? Their data is kept")
-    await confirm(approve, approval, where=names, next="to see the plan again: redkeep plan")
+    approval = Approval("ordinary", tr("stop the old servers of {names}? Their data is kept", names=names))
+    await confirm(approve, approval, where=names, next=tr("to see the plan again: redkeep plan"))
     async with deployment.locked("apply"):
         # Remove the old servers from the Cluster before stopping them, so that a run after an interruption finds them.
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
@@ -418,15 +435,31 @@ async def _stop_old_servers(
                 if name not in with_old_servers:
                     raise
                 failed.add(name)
-                emit(Note(f"warning  {name}: its old servers could not be removed: {error.what}"))
+                emit(
+                    Note(
+                        tr(
+                            "warning  {name}: its old servers could not be removed: {what}",
+                            name=name,
+                            what=error.what,
+                        )
+                    )
+                )
                 continue
             deployment.cleaned_hosts.add(name)
             other_folders = [line for line in output if line.startswith("/")]
             folders = ", ".join(dict.fromkeys([move_to, *other_folders]))
-            emit(Note(f"{name}: its old servers are stopped; their data is in {folders}"))
+            emit(
+                Note(
+                    tr(
+                        "{name}: its old servers are stopped; their data is in {folders}",
+                        name=name,
+                        folders=folders,
+                    )
+                )
+            )
             for line in output:
                 if line not in other_folders:
-                    emit(Note(f"warning  {name}: {line}"))
+                    emit(Note(tr("warning  {name}: {line}", name=name, line=line)))
     return failed
 
 
@@ -444,24 +477,37 @@ async def _confirm_plan(
         if risk:
             await confirm_risk(approve, risk, spec)
     if state.tls.clear_text and not state.observed.adopted:  # an adopted deployment already used clear text
-        text = "this traffic goes in clear text over public addresses: " + "; ".join(state.tls.clear_text)
+        text = tr("this traffic goes in clear text over public addresses: ") + "; ".join(state.tls.clear_text)
         await confirm_risk(approve, RefusedError(text), spec, "clear-text")
     check_firewall(state.desired, state.observed.hosts, state.addresses)
     findings = await run_preflight(deployment, state, plan)
     for finding in findings:
         if finding.severity == "warning":
-            emit(Note(f"warning  {finding.subject}: {finding.evidence}. {finding.fix}"))
+            emit(
+                Note(
+                    tr(
+                        "warning  {subject}: {evidence}. {fix}",
+                        subject=finding.subject,
+                        evidence=finding.evidence,
+                        fix=finding.fix,
+                    )
+                )
+            )
     raise_for_errors(findings)
     removals = sum(s.destructive for s in plan)
-    detail = f"servers to remove: {removals}; their data is kept" if removals else ""
+    detail = tr("servers to remove: {removals}; their data is kept", removals=removals) if removals else ""
     changes = application_impact(deployment, state, plan)
-    approval = question(f"carry out {these_steps(len(list(plan)))}?", detail, applications=changes)
-    await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")
+    approval = question(
+        tr("carry out {steps}?", steps=these_steps(len(list(plan)))), detail, applications=changes
+    )
+    await confirm(
+        approve, approval, where=str(deployment.file), next=tr("to see the plan again: redkeep plan")
+    )
 
 
 async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: ApprovalKind = "risk") -> None:
     """Raises ``risk``, unless the deployment file says ``accept_risk: true`` or the user accepts the risk."""
-    hint = "write accept_risk: true into the deployment file to accept this risk"
-    if not spec.accept_risk and not await approve(Approval(kind, "continue anyway?", str(risk), hint)):
+    hint = tr("write accept_risk: true into the deployment file to accept this risk")
+    if not spec.accept_risk and not await approve(Approval(kind, tr("continue anyway?"), str(risk), hint)):
         risk.next = risk.next or hint
         raise risk

@@ -14,6 +14,7 @@ from redkeep.errors import EngineError, RefusedError
 from redkeep.install import choice, condaforge, rclone
 from redkeep.install.choice import Option, Situation
 from redkeep.install.installation import is_requested, other_sources_hint
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import EngineRequest
 from redkeep.model.finding import Finding, Severity
@@ -24,7 +25,7 @@ from redkeep.run.deployment import Deployment, State
 
 #: The path of a server that Redkeep installed: its folder, flavor, version, and a digest or "official".
 _OWN_SERVER = re.compile(r"/engines/((redis|valkey)-(\d+\.\d+\.\d+)-(\w+))/bin/[\w-]+$")
-_KEPT = "unchanged since the last apply"
+_KEPT = tr("unchanged since the last apply")
 
 
 async def settle_engine(deployment: Deployment, state: State) -> State:
@@ -63,7 +64,7 @@ async def _option(deployment: Deployment, state: State, situation: Situation, *,
     if "source" in given:
         same = current.flavor == wanted.flavor and _is_release(current, wanted)
         return await _examined(
-            deployment, state, situation, current if same else wanted, "set in the deployment file"
+            deployment, state, situation, current if same else wanted, tr("set in the deployment file")
         )
     if exists and flavor == current.flavor:
         kept = await _examined(deployment, state, situation, current, _KEPT)
@@ -112,11 +113,15 @@ async def _examined(
         option = replace(option, obstacles=(mixed,))
     if request.source != "package" or not option.obstacles:
         return replace(option, why=why)
-    advice = f"write {await choice.line_without_packages(situation, request.flavor)}"
+    advice = tr("write {value}", value=await choice.line_without_packages(situation, request.flavor))
     if request.version and "source" in deployment.spec.engine.model_fields_set:
-        advice = f"remove the key `source`, and Redkeep gets {request.version} elsewhere; or {advice}"
+        advice = tr(
+            "remove the key `source`, and Redkeep gets {version} elsewhere; or {advice}",
+            version=request.version,
+            advice=advice,
+        )
     if situation.running:
-        advice += (
+        advice += tr(
             " (apply then upgrades all servers, one at a time), or use a host with the system of the others"
         )
     obstacles = tuple(
@@ -170,7 +175,12 @@ def engine_risks(deployment: Deployment, state: State, plan: Plan) -> Iterator[F
     severity: Severity = "error" if plan and not deployment.spec.accept_risk else "warning"
     for risk in filter(None, (flaw_risk(deployment, state), mixed_versions_risk(deployment, state))):
         yield Finding(
-            "plan-engine-risk", severity, "engine", risk.what, "apply asks before it accepts this", risk.next
+            "plan-engine-risk",
+            severity,
+            tr("engine"),
+            risk.what,
+            tr("apply asks before it accepts this"),
+            risk.next,
         )
 
 
@@ -189,16 +199,22 @@ async def engine_findings(deployment: Deployment, state: State, plan: Plan) -> l
             Finding(
                 rule="preflight-engine",
                 severity="error",
-                subject="engine",
-                evidence=f"{request} was requested, but this source has {engine}",
-                why="Redkeep installs only the version and flavor that the deployment file asks for",
-                fix=f"write flavor: {engine.flavor} and version: {engine.version} (or omit version), or remove the key "
-                "`source`: Redkeep then builds the requested version",
+                subject=tr("engine"),
+                evidence=tr(
+                    "{request} was requested, but this source has {engine}", request=request, engine=engine
+                ),
+                why=tr("Redkeep installs only the version and flavor that the deployment file asks for"),
+                fix=tr(
+                    "write flavor: {flavor} and version: {version} (or omit version), or remove the key "
+                    "`source`: Redkeep then builds the requested version",
+                    flavor=engine.flavor,
+                    version=engine.version,
+                ),
             )
         )
     else:
         findings += [
-            Finding("preflight-engine", "error", e.where, e.what, "nothing was changed", e.next)
+            Finding("preflight-engine", "error", e.where, e.what, tr("nothing was changed"), e.next)
             for e in option.obstacles
         ]
     if option.engine and any(step.action == "install-engine" for step in plan):
@@ -206,12 +222,21 @@ async def engine_findings(deployment: Deployment, state: State, plan: Plan) -> l
             Finding(
                 rule="preflight-engine-flaw",
                 severity="warning",
-                subject="engine",
-                evidence=f"{option.engine.name} has a known flaw: {flaw.what} ({flaw.id})",
-                why="this deployment exposes it",
-                fix=f"to build a fixed release, write engine: {{flavor: {request.flavor}, version: {fixed}}}"
+                subject=tr("engine"),
+                evidence=tr(
+                    "{engine} has a known flaw: {what} ({flaw})",
+                    engine=option.engine.name,
+                    what=flaw.what,
+                    flaw=flaw.id,
+                ),
+                why=tr("this deployment exposes it"),
+                fix=tr(
+                    "to build a fixed release, write engine: {{flavor: {flavor}, version: {fixed}}}",
+                    flavor=request.flavor,
+                    fixed=fixed,
+                )
                 if (fixed := flaw.fixed_in(option.engine))
-                else "write a newer `version` under the key `engine`",
+                else tr("write a newer `version` under the key `engine`"),
             )
             for flaw in option.flaws
             if not flaw.pre_auth or request.source == "package"  # otherwise see ``flaw_risk``
@@ -226,7 +251,9 @@ async def _rclone_findings(deployment: Deployment, state: State) -> list[Finding
         try:
             await rclone.require_obtainable(deployment.fleet.hosts[name], state.observed.facts[name])
         except EngineError as error:
-            return Finding("preflight-rclone", "warning", name, error.what, "it takes no backups", error.next)
+            return Finding(
+                "preflight-rclone", "warning", name, error.what, tr("it takes no backups"), error.next
+            )
         return None
 
     names = {node.host for node in state.desired.servers} & state.observed.facts.keys()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.install.choice import Option
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import Finding
@@ -173,7 +174,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
             *filter(None, [state.addresses.suggestion]),
             *primary_hints(desired, observed, switchovers),
             *(
-                f"a restore was interrupted: {c}"
+                tr("a restore was interrupted: {command}", command=c)
                 for c in [restore_command(deployment.unfinished.requests)]
                 if c
             ),
@@ -204,43 +205,53 @@ def _notes(
     for name, facts in observed.facts.items():
         kernel = facts.kernel  # in a container, the kernel's settings are read-only
         if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
-            yield f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots might fail when memory is low"
+            yield tr(
+                "{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots might fail when memory is low",
+                name=name,
+            )
     for name, facts in observed.facts.items():
         if facts.root and facts.systemd and "nft" not in facts.tools and not state.tls.on:
-            yield (
-                f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port "
+            yield tr(
+                "{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port "
                 "and read the passwords that are sent to it. Install nftables there (on Linux 4 or later), "
-                "or use an engine with TLS"
+                "or use an engine with TLS",
+                name=name,
             )
     if any(step.action == "start" for step in steps):
         yield from firewall_notes(state.desired, observed)
     yield from deployment.local_state.notes
     yield from unreachable_host_notes(state.desired, observed)
     if existing and not identities(observed.hosts) and not observed.adopted:
-        yield "these servers run without Redkeep (redkeep release): redkeep apply manages them again"
+        yield tr("these servers run without Redkeep (redkeep release): redkeep apply manages them again")
     for host in hosts_with_old_servers:
-        yield (
-            f"{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
-            "keeps their data"
+        yield tr(
+            "{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
+            "keeps their data",
+            host=host,
         )
     if steps and spec.backup and spec.backup.every:
         if not deployment.systemd:
-            yield f"backup: {UNSCHEDULED}"
+            yield tr("backup: {reason}", reason=UNSCHEDULED)
         elif spec.backs_up_writes(engine):
-            yield "backup: servers keep an append-only file, and new writes are backed up every minute"
+            yield tr("backup: servers keep an append-only file, and new writes are backed up every minute")
         else:
             why = (
-                f"{engine} cannot back up individual writes"
+                tr("{engine} cannot back up individual writes", engine=engine)
                 if spec.aof
                 else f"persistence: {spec.persistence}"
             )
-            yield f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
+            yield tr(
+                "backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot",
+                why=why,
+            )
     yield from rotation_lines(deployment.secrets_file)
     for old, new in _ca_pairs(state):
         if old != new and old.public_key() == new.public_key():  # the same CA, with a later expiry date
-            yield (
-                f"the CA file is renewed: give applications the new {deployment.local_state.ca_file}. The old CA expires on "
-                f"{old.not_valid_after_utc:%Y-%m-%d}"
+            yield tr(
+                "the CA file is renewed: give applications the new {ca_file}. The old CA expires on "
+                "{day:%Y-%m-%d}",
+                ca_file=deployment.local_state.ca_file,
+                day=old.not_valid_after_utc,
             )
             break
     yield shared_host_note(spec, deployment.placement, _roles_after_plan(state, steps) or None)
@@ -262,7 +273,10 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
         # If any host already has the desired CA, then applications have it too. The other hosts differ only because they
         # were restored from an old copy.
         return lines
-    return (*lines, f"applications need the new CA file: {deployment.local_state.ca_file}")
+    return (
+        *lines,
+        tr("applications need the new CA file: {ca_file}", ca_file=deployment.local_state.ca_file),
+    )
 
 
 def check_applicable(deployment: Deployment, state: State) -> None:
@@ -273,7 +287,7 @@ def check_applicable(deployment: Deployment, state: State) -> None:
     check_identity(state.desired, state.observed, state.identity)
     check_data_disks(state.desired, state.observed)
     check_leaving_nodes(state.desired, state.observed)
-    instead = "add more shards" if state.desired.spec.mode == "cluster" else "undo the edit"
+    instead = tr("add more shards") if state.desired.spec.mode == "cluster" else tr("undo the edit")
     check_keys_fit(
         memory_overflows(state.desired, state.observed), where=str(deployment.file), instead=instead
     )
@@ -302,9 +316,9 @@ def _unresponsive(state: State, plan: Plan) -> Iterator[Finding]:
                 rule="plan-silent",
                 severity="warning",
                 subject=node.name,
-                evidence=f"it does not answer: {view.reason}",
-                why="the plan for this node is unknown until it answers",
-                fix="run redkeep check",
+                evidence=tr("it does not answer: {reason}", reason=view.reason),
+                why=tr("the plan for this node is unknown until it answers"),
+                fix=tr("run redkeep check"),
             )
 
 

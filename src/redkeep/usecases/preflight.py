@@ -9,6 +9,7 @@ from functools import partial
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.facts import listeners
+from redkeep.messages import tr
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
@@ -55,9 +56,11 @@ async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]
             rule="preflight-backup-directory",
             severity="warning",
             subject=listed(lacking),
-            evidence=f"the backups in {backup.to} are not visible on {listed(lacking)}",
-            why="unless all hosts share that directory, the deployment gets no complete backup any more",
-            fix="mount the same directory on all hosts (NFS), or change backup.to to s3: or sftp:",
+            evidence=tr(
+                "the backups in {folder} are not visible on {hosts}", folder=backup.to, hosts=listed(lacking)
+            ),
+            why=tr("unless all hosts share that directory, the deployment gets no complete backup any more"),
+            fix=tr("mount the same directory on all hosts (NFS), or change backup.to to s3: or sftp:"),
         )
     ]
 
@@ -133,9 +136,9 @@ def _started_by_hand(node: str) -> Finding:
         rule="preflight-started-by-hand",
         severity="error",
         subject=node,
-        evidence=f"{node} was started by hand, and not by its systemd unit",
-        why="nothing would start it again after a crash",
-        fix=f"stop it, then run redkeep apply again: redkeep cli {node} SHUTDOWN",
+        evidence=tr("{node} was started by hand, and not by its systemd unit", node=node),
+        why=tr("nothing would start it again after a crash"),
+        fix=tr("stop it, then run redkeep apply again: redkeep cli {node} SHUTDOWN", node=node),
     )
 
 
@@ -174,6 +177,6 @@ def raise_for_errors(findings: list[Finding]) -> None:
         return
     first, rest = errors[0], errors[1:]
     summaries = [f"{f.subject}: {f.evidence}" for f in rest]
-    also = f"; also {listed(summaries, _MAX_OTHER_ERRORS, '; ')}" if rest else ""
+    also = tr("; also {summaries}", summaries=listed(summaries, _MAX_OTHER_ERRORS, "; ")) if rest else ""
     error_type = RefusedError if first.rule in _CONFLICT_RULES else EngineError
-    raise error_type(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)
+    raise error_type(first.evidence + "; " + first.why, where=first.subject + also, next=first.fix)

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, RefusedError, UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
 from redkeep.model.plan import Plan
@@ -156,9 +157,9 @@ async def reshard(
     """
     if spec.mode != "cluster":
         raise UsageError(
-            "only a deployment with mode: cluster has hash slots",
+            tr("only a deployment with mode: cluster has hash slots"),
             where=f"{file}: mode",
-            next="redkeep status shows the mode and the servers",
+            next=tr("redkeep status shows the mode and the servers"),
         )
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await _wait_until_healthy(deployment, emit)
@@ -174,9 +175,9 @@ async def reshard(
         show(preview)
         await _check_memory(preview, state, spec, approve)
         approval = Approval(
-            "ordinary", "move these hash slots?" if goal.slots else "repair these hash slots?"
+            "ordinary", tr("move these hash slots?") if goal.slots else tr("repair these hash slots?")
         )
-        await confirm(approve, approval, next="redkeep status shows the slots of each shard")
+        await confirm(approve, approval, next=tr("redkeep status shows the slots of each shard"))
         async with deployment.locked("reshard"):
             _require_unchanged(deployment, unfinished_before)
             if goal.slots and not resumed:
@@ -218,7 +219,7 @@ async def _converge(
                     first, observe, emit=emit, journal=journal, done=[], actions=ACTIONS, around=around_stage
                 )
             except NodeUnreachable as error:
-                error.next = (
+                error.next = tr(
                     "once the server is back or a replica has taken over, run redkeep reshard to continue"
                 )
                 raise
@@ -244,20 +245,27 @@ async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -
     if request.abandon:
         return ReshardGoal("--abandon", {}), False
     if (unfinished := deployment.unfinished.reshard) is not None:
-        where = f"since {unfinished.at}: redkeep reshard {unfinished.request}"
+        where = tr("since {time}: redkeep reshard {request}", time=unfinished.at, request=unfinished.request)
         if removed := sorted(unfinished.slots.keys() - {n.name for n in state.desired.servers}):
             raise RefusedError(
-                f"an unfinished reshard moves slots to {', '.join(removed)}, which are no longer in this deployment",
+                tr(
+                    "an unfinished reshard moves slots to {removed}, which are no longer in this deployment",
+                    removed=", ".join(removed),
+                ),
                 where=where,
-                next="run redkeep reshard --abandon to cancel it and repair open slots, then start a new reshard",
+                next=tr(
+                    "run redkeep reshard --abandon to cancel it and repair open slots, then start a new reshard"
+                ),
             )
         if str(request) in ("", unfinished.request):
             return unfinished, True
         if _plan(state, unfinished, ()):
             raise RefusedError(
-                "a different reshard is unfinished",
+                tr("a different reshard is unfinished"),
                 where=where,
-                next="run redkeep reshard to continue it, or add --abandon to leave the slots where they are now",
+                next=tr(
+                    "run redkeep reshard to continue it, or add --abandon to leave the slots where they are now"
+                ),
             )
     if not str(request):
         return ReshardGoal("", {}), False
@@ -271,9 +279,9 @@ def _require_unchanged(deployment: Deployment, unfinished_before: Mapping[str, A
     """Raises ``RefusedError`` if another command started or ended before we took the lock."""
     if deployment.unfinished.requests != unfinished_before:
         raise RefusedError(
-            "another command started or ended in the meantime",
+            tr("another command started or ended in the meantime"),
             where=deployment.spec.name,
-            next="run the command again",
+            next=tr("run the command again"),
         )
 
 
@@ -294,7 +302,7 @@ def _requested_moves(shards: Sequence[Shard], state: State, request: ReshardRequ
         raise UsageError(
             str(error),
             where=f"redkeep reshard {request}",
-            next="redkeep status shows the slots of each shard",
+            next=tr("redkeep status shows the slots of each shard"),
         ) from None
 
 
@@ -304,9 +312,9 @@ def _primary_name(name: str, state: State) -> str:
     primary = primary_of_node(node.name, state.desired, state.observed)
     if primary is None:
         raise EngineError(
-            f"it is unknown which shard {name} belongs to",
+            tr("it is unknown which shard {name} belongs to", name=name),
             where=name,
-            next="check with redkeep status that the node is running",
+            next=tr("check with redkeep status that the node is running"),
         )
     return primary.name
 
@@ -338,7 +346,7 @@ async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, appro
     """Raises ``RefusedError`` if the targets lack memory, or if the user does not accept that keys are evicted."""
     moves = ((estimate.move, estimate.keys, estimate.size) for estimate in preview.estimates)
     shortages = memory_overflows(state.desired, state.observed, moves)
-    instead = "choose another target or fewer slots (--abandon cancels this request)"
+    instead = tr("choose another target or fewer slots (--abandon cancels this request)")
     check_keys_fit(shortages, where=f"redkeep reshard {preview.request}", instead=instead)
     if risk := eviction_risk(shortages):
         await confirm_risk(approve, risk, spec)
@@ -351,15 +359,22 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     while problem := _why_slots_cannot_move(state.desired, state.observed):
         what, where = problem
         if time.monotonic() > deadline:
-            hint = "run redkeep check for advice, or redkeep apply if nothing is deployed yet"
+            hint = tr("run redkeep check for advice, or redkeep apply if nothing is deployed yet")
             raise EngineError(what, where=where, next=hint)
         if not notified:
-            emit(Note(f"waiting: {what} ({where})"))
+            emit(Note(tr("waiting: {what} ({where})", what=what, where=where)))
             notified = True
         await asyncio.sleep(0.3)
         state = await deployment.observe(hosts=False)
     if unreachable := ", ".join(n for n in state.observed.nodes if n not in state.observed.views):
-        emit(Note(f"warning  {unreachable}: no answer; it learns the new slot owners when it is back"))
+        emit(
+            Note(
+                tr(
+                    "warning  {unreachable}: no answer; it learns the new slot owners when it is back",
+                    unreachable=unreachable,
+                )
+            )
+        )
     return state
 
 
@@ -368,12 +383,12 @@ def _why_slots_cannot_move(desired: Desired, observed: Observed) -> tuple[str, s
     views = cluster_views(desired, observed)
     unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)
     if not views:
-        return "no server answers", unreachable
+        return tr("no server answers"), unreachable
     unhealthy = [n for n, v in views.items() if not v.state_ok]
     served = {slot for v in views.values() if v.me.is_primary for slot in in_ranges(v.me.slots)}
     missing = set(range(SLOTS)) - served - set(unsettled_slots(views))
     if missing and not unreachable:
-        return f"{len(missing)} hash slots have no owner", ranges_text(missing)[:80]
+        return tr("{count} hash slots have no owner", count=len(missing)), ranges_text(missing)[:80]
     if missing:
-        return f"{len(missing)} hash slots are not served by any reachable node", unreachable
-    return ("not every server reports a healthy cluster", ", ".join(unhealthy)) if unhealthy else None
+        return tr("{count} hash slots are not served by any reachable node", count=len(missing)), unreachable
+    return (tr("not every server reports a healthy cluster"), ", ".join(unhealthy)) if unhealthy else None

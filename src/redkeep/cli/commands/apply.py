@@ -11,6 +11,7 @@ from redkeep.cli.inputs import load_for_apply, with_adopted_key
 from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, clean, err, show, table
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -80,17 +81,30 @@ def _text(result: ApplyResult, name: str) -> str:
     failed = [c for c in result.checks if not c.ok]
     if failed:
         problems = bullets(c.failure for c in failed)
-        return f"{name} is not ready after {result.seconds:.1f} s:\n{problems}\nFor details: redkeep status"
+        return tr(
+            "{name} is not ready after {seconds:.1f} s:\n{problems}\nFor details: redkeep status",
+            name=name,
+            seconds=result.seconds,
+            problems=problems,
+        )
     # Do not show the number of steps: a password change repeats the approved steps several times.
-    elapsed = f"{result.seconds:.1f} s" if result.changed else f"nothing to do, {result.seconds:.1f} s"
-    lines = [f"{name} is ready ({elapsed})", ""]
+    elapsed = (
+        tr("{seconds:.1f} s", seconds=result.seconds)
+        if result.changed
+        else tr("nothing to do, {seconds:.1f} s", seconds=result.seconds)
+    )
+    lines = [tr("{name} is ready ({elapsed})", name=name, elapsed=elapsed), ""]
     if result.problems:
         lines = [
-            f"{name} matches its deployment file ({elapsed}), but has problems:",
+            tr(
+                "{name} matches its deployment file ({elapsed}), but has problems:",
+                name=name,
+                elapsed=elapsed,
+            ),
             bullets(result.problems),
             "",
         ]
-    rows = [[e.kind, e.node, str(e.address)] for e in result.endpoints]
+    rows = [[tr(e.kind), e.node, str(e.address)] for e in result.endpoints]
     lines.append(table(rows, indent="  "))
-    lines += ["", "For your application:", *(f"  {clean(line)}" for line in result.application)]
+    lines += ["", tr("For your application:"), *(f"  {clean(line)}" for line in result.application)]
     return "\n".join(lines)

@@ -12,6 +12,7 @@ from redkeep.cli.inputs import load_for_apply
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, show, table, wrapped
 from redkeep.cli.running import run
+from redkeep.messages import joined, tr, tr_in
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
@@ -57,84 +58,103 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
     is_takeover = any(s.action == "take-over" for s in steps)
     heading = f"{planned.spec.name}: {planned.spec.mode}"
     if not steps and any(f.rule == "plan-silent" for f in planned.problems):
-        heading = f"{planned.spec.name}: nothing to do on the nodes that answer"
+        heading = tr("{deployment}: nothing to do on the nodes that answer", deployment=planned.spec.name)
     elif is_takeover:
-        heading += ", Redkeep takes over the running servers"
+        heading += tr(", Redkeep takes over the running servers")
     elif is_new:
-        heading += ", a new deployment"
+        heading += tr(", a new deployment")
     elif not has_work:
-        heading += ", nothing to do"
+        heading += tr(", nothing to do")
     parts = [heading]
     if planned.applications:
-        title = "What applications notice" if is_takeover else "Applications must be changed"
-        parts.append(f"\n{title}:\n" + bullets(planned.applications))
+        title = tr("What applications notice") if is_takeover else tr("Applications must be changed")
+        parts.append("\n" + title + ":\n" + bullets(planned.applications))
     if is_new:
-        rows = [[primary, ", ".join(replicas) or "none"] for primary, *replicas in planned.shards]
-        parts.append("\n" + table([["primary", "replicas"], *rows], indent="  "))
+        rows = [[primary, ", ".join(replicas) or tr("none")] for primary, *replicas in planned.shards]
+        parts.append("\n" + table([[tr("primary"), tr("replicas")], *rows], indent="  "))
         if planned.sentinels:
-            parts.append(f"  Sentinels: {', '.join(planned.sentinels)}")
+            parts.append(tr("  Sentinels: {sentinels}", sentinels=", ".join(planned.sentinels)))
     if steps and (everything or not is_new):
-        parts.append(f"\nSteps ({len(steps)}):\n" + table(_step_rows(steps), indent="  "))
+        parts.append(tr("\nSteps ({count}):\n", count=len(steps)) + table(_step_rows(steps), indent="  "))
     if (engine := planned.engine) and (is_new or everything or any(s.stage == "engine" for s in steps)):
-        parts.append(f"\nEngine: {engine.title}\n" + bullets([*filter(None, [engine.why]), *engine.notes]))
+        parts.append(
+            tr("\nEngine: {title}\n", title=engine.title)
+            + bullets([*filter(None, [engine.why]), *engine.notes])
+        )
     elif openings := [f"{s.host}: {s.why}" for s in steps if s.action == "open-ports"]:
-        parts.append("\nPorts that apply opens in the hosts' firewalls:\n" + bullets(openings))
+        parts.append(tr("\nPorts that apply opens in the hosts' firewalls:\n") + bullets(openings))
     if planned.moves.slots:
-        parts.append(f"\nMoves between shards: {planned.moves.slots} slots, {planned.moves}")
+        parts.append(
+            tr(
+                "\nMoves between shards: {slots} slots, {moves}",
+                slots=planned.moves.slots,
+                moves=planned.moves,
+            )
+        )
     if planned.copies.bytes:
-        parts.append(f"Copied to new replicas: {planned.copies}")
+        parts.append(tr("Copied to new replicas: {copies}", copies=planned.copies))
     if planned.problems:
-        title = "Problems (apply refuses until the errors are solved)" if planned.blocked else "Warnings"
+        title = (
+            tr("Problems (apply refuses until the errors are solved)") if planned.blocked else tr("Warnings")
+        )
         lines = [
-            (f"{f.severity}: " if planned.blocked else "") + f"{f.subject}: {f.evidence}. {f.fix}"
+            (tr(f.severity) + ": " if planned.blocked else "") + f.subject + ": " + f.evidence + ". " + f.fix
             for f in planned.problems
         ]
-        parts.append(f"\n{title}:\n" + bullets(lines))
+        parts.append("\n" + title + ":\n" + bullets(lines))
     parts += _network_sections(planned, everything=everything, with_commands=not before_question)
     fatal_host_losses = [
         s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)
     ]
     if is_new or everything:
-        parts.append("\nWhat it survives:\n" + _survival_table(planned.survives, everything=everything))
+        parts.append(tr("\nWhat it survives:\n") + _survival_table(planned.survives, everything=everything))
     elif steps and fatal_host_losses:
-        parts.append("\nWhat it does not survive:\n" + _survival_table(fatal_host_losses, everything=False))
+        parts.append(
+            tr("\nWhat it does not survive:\n") + _survival_table(fatal_host_losses, everything=False)
+        )
     if planned.suggestions:
-        parts.append("\nSuggestions:\n" + bullets(planned.suggestions))
+        parts.append(tr("\nSuggestions:\n") + bullets(planned.suggestions))
     if notes := [*(planned.detected_addresses if everything else ()), *planned.notes]:
-        parts.append("\nNotes:\n" + bullets(notes))
+        parts.append(tr("\nNotes:\n") + bullets(notes))
     if not everything and not before_question and not planned.blocked:
-        parts.append("\nEvery detail: redkeep plan --all" + (". To do it: redkeep apply" if has_work else ""))
-    return "\n".join(parts)
+        parts.append(
+            tr("\nEvery detail: redkeep plan --all") + (tr(". To do it: redkeep apply") if has_work else "")
+        )
+    return joined("\n", parts)
 
 
 def _network_sections(planned: PlanReport, *, everything: bool, with_commands: bool) -> Iterator[str]:
     """Yields the sections on addresses, encryption and firewall rules."""
     in_full = planned.is_new or everything
     if in_full or planned.applications:
-        addresses, tls = planned.address_reason, planned.tls
+        addresses, (switch, _, why) = planned.address_reason, planned.tls.partition(": ")
         if not everything:  # only the first part of each reason
-            addresses, tls = addresses.partition(";")[0], ": ".join(tls.split(": ")[:2])
-        yield "\n" + table([["Addresses:", addresses], ["Encryption:", tls]])
+            addresses, why = addresses.partition(";")[0], why.partition(": ")[0]
+        tls = (tr_in("switch", "on") if switch == "on" else tr_in("switch", "off")) + ": " + why
+        yield "\n" + table([[tr("Addresses:"), addresses], [tr("Encryption:"), tls]])
     if planned.clear_text:
-        yield "In clear text:\n" + bullets(planned.clear_text)
+        yield tr("In clear text:\n") + bullets(planned.clear_text)
     opens_ports = any(step.action == "open-ports" for step in planned.plan)
     if planned.firewall_rules and (in_full or planned.blocked or opens_ports):
-        yield "\nSecurity group of the cloud, inbound TCP:\n" + _firewall_table(planned)
+        yield tr("\nSecurity group of the cloud, inbound TCP:\n") + _firewall_table(planned)
         if planned.open_ports_warning:
             yield wrapped(planned.open_ports_warning)
         yield (
             _cloud_commands_text(planned)
             if with_commands
-            else "As commands for tccli and aliyun: redkeep plan"
+            else tr("As commands for tccli and aliyun: redkeep plan")
         )
 
 
 def _cloud_commands_text(planned: PlanReport) -> str:
     commands = planned.security_group_commands
-    variables = "REGION (such as ap-guangzhou or cn-shenzhen) and GROUP (sg-...)"
+    variables = tr("REGION (such as ap-guangzhou or cn-shenzhen) and GROUP (sg-...)")
     if any(rule.lacks_source(planned.spec) for rule in planned.firewall_rules):
-        variables = f"APPLICATIONS (their address or range), {variables}"
-    intro = f"To add these rules at Tencent Cloud or Alibaba Cloud, set {variables}, and run for each group:"
+        variables = tr("APPLICATIONS (their address or range), {variables}", variables=variables)
+    intro = tr(
+        "To add these rules at Tencent Cloud or Alibaba Cloud, set {variables}, and run for each group:",
+        variables=variables,
+    )
     return "\n".join(["", wrapped(intro), "", commands["tccli"], "", commands["aliyun"]])
 
 
@@ -147,12 +167,15 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
             groups.setdefault((s.action, s.why), []).append(s.node or s.host)
     rows = []
     for (action, why), names in groups.items():
-        rows.append([action, ": ".join(filter(None, (why, listed(sorted(filter(None, names))))))])
+        rows.append([action, joined(": ", filter(None, (why, listed(sorted(filter(None, names))))))])
     limit = len(rows) + _MAX_RESTART_LINES
     for (action, why), group in itertools.groupby(restarts, lambda s: (s.action, s.why)):
-        rows.append([action, f"{why}: {', '.join(s.node for s in group)}"])
+        rows.append([action, why + ": " + ", ".join(s.node for s in group)])
     if len(rows) > limit + 1:
-        rows = [*rows[:limit], ["...", f"{len(restarts)} steps in total for the restarts, one at a time"]]
+        rows = [
+            *rows[:limit],
+            ["...", tr("{count} steps in total for the restarts, one at a time", count=len(restarts))],
+        ]
     return rows
 
 
@@ -168,7 +191,7 @@ def _survival_table(losses: Sequence[Any], *, everything: bool) -> str:
         kind = s.loss.partition(" ")[0]
         grouped = kind == "hosts" or (kind in ("host", "zone", "cloud") and not everything)
         kinds.setdefault(kind if grouped else s.loss, []).append(s)
-    rows = [["loss of", "writes", "data", ""]]
+    rows = [[tr("loss of"), tr_in("survival", "writes"), tr_in("survival", "data"), ""]]
     for kind, failures in kinds.items():
         for writes, data in sorted({(s.writes, s.data) for s in failures}, reverse=True):
             group = [s for s in failures if (s.writes, s.data) == (writes, data)]
@@ -176,17 +199,24 @@ def _survival_table(losses: Sequence[Any], *, everything: bool) -> str:
             if len(group) == 1 and (kind != "hosts" or len(failures) == 1):
                 what, why = first.loss, first.why
             elif len(group) == len(failures):
-                what = "any two hosts" if kind == "hosts" else f"any {kind}"
-                why = "" if writes and data else f"for example {first.loss}: {first.why}"
+                what = tr("any two hosts") if kind == "hosts" else tr("any {kind}", kind=tr(kind))
+                why = (
+                    "" if writes and data else tr("for example {loss}: {why}", loss=first.loss, why=first.why)
+                )
             else:
-                share = f"{len(group)} of {len(failures)}"
-                what = f"two hosts, {share} pairs" if kind == "hosts" else f"a {kind}, {share}"
+                count, total = len(group), len(failures)
+                if kind == "hosts":
+                    what = tr("two hosts, {count} of {total} pairs", count=count, total=total)
+                else:
+                    what = tr("a {kind}, {count} of {total}", kind=tr(kind), count=count, total=total)
                 why = listed(sorted(s.loss.partition(" ")[2] for s in group), 4)
                 why += f": {first.why}" if len(group) == 1 else ""
-            rows.append([what, "go on" if writes else "STOP", "kept" if data else "OFFLINE", why])
+            of_writes = tr_in("survival", "go on") if writes else tr_in("survival", "STOP")
+            of_data = tr_in("survival", "kept") if data else tr_in("survival", "OFFLINE")
+            rows.append([what, of_writes, of_data, why])
     text = table(rows, indent="  ")
     if not all(s.data for s in losses):
-        text += "\n  OFFLINE: no running server has the data. It is lost unless a host comes back."
+        text += tr("\n  OFFLINE: no running server has the data. It is lost unless a host comes back.")
     return text
 
 
@@ -200,10 +230,12 @@ def _firewall_table(planned: PlanReport) -> str:
         ports, sources = merged.setdefault(purpose, (set(), {}))
         first, _, last = rule.ports.partition("-")
         ports.update(range(int(first), int(last or first) + 1))
-        source = "your applications" if rule.lacks_source(planned.spec) else rule.source.removesuffix("/32")
+        source = (
+            tr("your applications") if rule.lacks_source(planned.spec) else rule.source.removesuffix("/32")
+        )
         sources[source] = None
-    rows = [["port", "purpose", "from"]]
+    rows = [[tr("port"), tr("purpose"), tr_in("rule", "from")]]
     for purpose, (ports, sources) in merged.items():
         numbers = ",".join(map(str, to_ranges(ports)))
-        rows.append([numbers, purpose, ", ".join(sources)])
+        rows.append([numbers, tr(purpose), ", ".join(sources)])
     return table(rows, indent="  ")

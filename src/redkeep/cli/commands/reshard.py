@@ -13,12 +13,13 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOptio
 from redkeep.cli.output import clean, err, show, table
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr, tr_in
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
 
-_METHOD_TEXTS = {"atomic": "whole slots at once", "migrate": "key by key"}
+_METHOD_TEXTS = {"atomic": tr("whole slots at once"), "migrate": tr("key by key")}
 
 
 def reshard(
@@ -72,19 +73,22 @@ def reshard(
     """
     sources = tuple(name for part in from_ or () for name in part.split(",") if name)
     if (by or weight) and not rebalance:
-        raise _usage_error("--by and --weight are for --rebalance", "add --rebalance")
+        raise _usage_error(tr("--by and --weight are for --rebalance"), tr("add --rebalance"))
     explicit_move = bool(sources or to or slots)
     if sum((explicit_move, rebalance, bool(empty), abandon)) > 1:
-        hint = "use one of: --from with --to and --slots, --rebalance, --empty, --abandon"
-        raise _usage_error("these options cannot be combined", hint)
+        hint = tr("use one of: --from with --to and --slots, --rebalance, --empty, --abandon")
+        raise _usage_error(tr("these options cannot be combined"), hint)
     if explicit_move and not (sources and to and slots):
         hint = "--from NODE,... --to NODE --slots N"
-        raise _usage_error("--from, --to and --slots must be used together", hint)
+        raise _usage_error(tr("--from, --to and --slots must be used together"), hint)
     weights = {}
     for text in weight or []:
         name, _, number = text.rpartition("=")
         if not name or not re.fullmatch(r"\d{1,6}(\.\d{1,6})?", number):
-            raise _usage_error(f"invalid weight: {text}", "--weight NODE=2, or 0.5, or 0 to empty the shard")
+            raise _usage_error(
+                tr("invalid weight: {text}", text=text),
+                tr("--weight NODE=2, or 0.5, or 0 to empty the shard"),
+            )
         weights[name] = float(number)
     spec = load_spec(file)
     from redkeep.usecases.reshard import ReshardRequest
@@ -109,7 +113,7 @@ def _seconds(text: str, option: str) -> float:
     with suppress(ValueError):
         if seconds := parse_duration(text, "ms"):
             return seconds
-    raise _usage_error(f"invalid duration: {text}", f"{option} 15ms, or 0.2s")
+    raise _usage_error(tr("invalid duration: {text}", text=text), tr("{option} 15ms, or 0.2s", option=option))
 
 
 def _usage_error(what: str, hint: str) -> UsageError:
@@ -119,16 +123,29 @@ def _usage_error(what: str, hint: str) -> UsageError:
 def _show_preview(preview: ReshardPreview) -> None:
     name, estimates = preview.name, preview.estimates
     if preview.resumed:
-        err(f"{name}: resuming redkeep reshard {clean(preview.request)}")
+        err(tr("{name}: resuming redkeep reshard {request}", name=name, request=clean(preview.request)))
     if preview.slots_to_repair:
         err(
-            f"{name}: {preview.slots_to_repair} hash slots are in the middle of a move; they are repaired first"
+            tr(
+                "{name}: {count} hash slots are in the middle of a move; they are repaired first",
+                name=name,
+                count=preview.slots_to_repair,
+            )
         )
     if estimates:
         slots, keys = sum(e.move.count for e in estimates), sum(e.keys for e in estimates)
         size = human(int(sum(e.size for e in estimates)))
         seconds = max(1.0, sum(e.seconds for e in estimates))
-        err(f"{name}: {slots} hash slots with {keys} keys ({size}) will move in about {seconds:.0f} s")
+        err(
+            tr(
+                "{name}: {slots} hash slots with {keys} keys ({size}) will move in about {seconds:.0f} s",
+                name=name,
+                slots=slots,
+                keys=keys,
+                size=size,
+                seconds=seconds,
+            )
+        )
         rows = [
             [
                 clean(e.move.source),
@@ -139,30 +156,51 @@ def _show_preview(preview: ReshardPreview) -> None:
             ]
             for e in estimates
         ]
-        err(table([["from", "to", "slots", "keys", "how"], *rows], indent="  "))
+        header = [
+            tr_in("move", "from"),
+            tr_in("move", "to"),
+            tr("slots"),
+            tr_in("move", "keys"),
+            tr_in("move", "how"),
+        ]
+        err(table([header, *rows], indent="  "))
 
 
 def _text(result: ReshardResult) -> str:
     moves = result.move_state
     if not moves.moved_slots and not moves.repaired_slots:
-        return "nothing to do: no hash slot needs to move, and no move is unfinished"
+        return tr("nothing to do: no hash slot needs to move, and no move is unfinished")
     lines = []
     if moves.repaired_slots:
-        lines.append(f"completed the interrupted moves of {moves.repaired_slots} hash slots")
-    rate = f"{moves.moved_keys / result.seconds:,.0f} keys/s" if result.seconds else ""
+        lines.append(tr("completed the interrupted moves of {count} hash slots", count=moves.repaired_slots))
+    rate = tr("{rate:,.0f} keys/s", rate=moves.moved_keys / result.seconds) if result.seconds else ""
     lines.append(
-        f"moved {moves.moved_slots} hash slots with {moves.moved_keys} keys in {result.seconds:.2f} s ({rate})"
+        tr(
+            "moved {slots} hash slots with {keys} keys in {seconds:.2f} s ({rate})",
+            slots=moves.moved_slots,
+            keys=moves.moved_keys,
+            seconds=result.seconds,
+            rate=rate,
+        )
     )
     if result.probed:
         audit = result.probed.audit
         lines.append(
-            f"a client's longest pause was {result.probed.window_ms:.0f} ms; "
-            f"{audit.lost} of {audit.acknowledged} writes were lost"
+            tr(
+                "a client's longest pause was {window_ms:.0f} ms; {lost} of {acknowledged} writes were lost",
+                window_ms=result.probed.window_ms,
+                lost=audit.lost,
+                acknowledged=audit.acknowledged,
+            )
         )
     if moves.duplicate_keys:
         lines.append(
-            f"{moves.duplicate_keys} keys existed in both shards: the value in the slot's owner was kept, and both values "
-            f"are saved in {moves.duplicates_file}"
+            tr(
+                "{count} keys existed in both shards: the value in the slot's owner was kept, and both values "
+                "are saved in {file}",
+                count=moves.duplicate_keys,
+                file=moves.duplicates_file,
+            )
         )
     lines += [clean(c.failure) for c in result.checks if not c.ok]
     return "\n".join(lines)

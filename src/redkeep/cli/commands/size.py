@@ -13,6 +13,7 @@ from redkeep.cli.options import FROM_OPTIONS, JsonOption, Mode, with_login_optio
 from redkeep.cli.output import out, show, table, wrapped
 from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.errors import UsageError
+from redkeep.messages import joined, tr, tr_in
 
 if TYPE_CHECKING:
     from redkeep.model.targets import Access
@@ -90,7 +91,7 @@ def size(
     from redkeep.sizing.size import size as use_case
 
     keys, value = keys or [], value or []
-    usage = (
+    usage = tr(
         "redkeep size --data 20GB, redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
     )
     written = f"{data}{source}{unit}"  # a size may come without --data, and with a space before its unit
@@ -98,19 +99,21 @@ def size(
         data, source, unit = written, "", ""
     if unit or [bool(data), bool(keys), bool(source)].count(True) != 1:
         raise UsageError(
-            "give either --data, --keys and --value, or a SOURCE", where="redkeep size", next=usage
+            tr("give either --data, --keys and --value, or a SOURCE"), where="redkeep size", next=usage
         )
     data_bytes = parse_data(data) if data else 0
     if data:
         value = value or [_ASSUMED_VALUE]
         keys = [str(max(1, data_bytes // parse("1", value[0], name_bytes=key_size).approximate_bytes))]
     if len(keys) != len(value):
-        what = "give only one --value with --data" if data else "give one --value for each --keys"
+        what = tr("give only one --value with --data") if data else tr("give one --value for each --keys")
         raise UsageError(what, where="redkeep size", next=usage)
     try:
         read_rate, write_rate = (parse_count(text) for text in (reads, writes))
     except ValueError as error:
-        raise UsageError(str(error), where="--reads or --writes", next="write it like 20k or 1500") from None
+        raise UsageError(
+            str(error), where=tr("--reads or --writes"), next=tr("write it like 20k or 1500")
+        ) from None
     shapes = [parse(k, v, name_bytes=key_size, expires=expire) for k, v in zip(keys, value, strict=True)]
     is_file = source and (Path(source).exists() or source.endswith(".rdb"))
     result = run(
@@ -135,7 +138,10 @@ def size(
         write_file(result.deployment_file(), write, force=force)
     show(result, json, _text)
     if write and not json:
-        hint = f"Wrote {write}. Put the addresses of your servers into it, then run: redkeep plan -f {write}"
+        hint = tr(
+            "Wrote {file}. Put the addresses of your servers into it, then run: redkeep plan -f {file}",
+            file=write,
+        )
         out("\n" + wrapped(hint))
     return 0 if result.options[0].fits else ERRORS_FOUND
 
@@ -152,58 +158,115 @@ def _text(result: SizingResult) -> str:
 
     demand, best = result.demand, result.options[0]
     total = human(round(demand.data.fixed + demand.data.per_key * demand.keys))
-    measured = f"The key takes {total}: measured in {result.engine}."
+    measured = tr("The key takes {total}: measured in {engine}.", total=total, engine=result.engine)
     if demand.keys > 1:
-        each = f"{demand.data.per_key:,.0f} bytes each"
+        each = tr("{per_key:,.0f} bytes each", per_key=demand.data.per_key)
         if demand.data.fixed * 10 > demand.data.per_key * demand.keys:
-            each += f" and {human(round(demand.data.fixed))} besides"
-        measured = f"{demand.keys:,} keys take {total}, {each}: "
-        measured += f"measured in {result.engine} with {demand.data.sample:,} keys."
+            each += tr(" and {fixed} besides", fixed=human(round(demand.data.fixed)))
+        measured = tr("{keys:,} keys take {total}, {each}: ", keys=demand.keys, total=total, each=each)
+        measured += tr(
+            "measured in {engine} with {sample:,} keys.", engine=result.engine, sample=demand.data.sample
+        )
     if result.assumed_keys:
-        measured = f"{total} of data. With values of {human(round(demand.value_bytes))} (--value), "
-        measured += f"these are {demand.keys:,} keys in {result.engine}."
+        measured = tr(
+            "{total} of data. With values of {value_bytes} (--value), ",
+            total=total,
+            value_bytes=human(round(demand.value_bytes)),
+        )
+        measured += tr("these are {keys:,} keys in {engine}.", keys=demand.keys, engine=result.engine)
     lines = [wrapped(measured)]
     if not best.fits:
         lines += [
             "",
-            wrapped(f"No server type is enough for mode {best.mode}. Best match: {explain_layout(best)}."),
+            wrapped(
+                tr(
+                    "No server type is enough for mode {mode}. Best match: {layout}.",
+                    mode=best.mode,
+                    layout=explain_layout(best),
+                )
+            ),
         ]
         if any(option.fits for option in result.options):
-            lines.append("In another mode, a server type is enough:")
+            lines.append(tr("In another mode, a server type is enough:"))
     priced = any(option.price is not None for option in result.options)
-    rows = [("cloud", "servers", "mode", "vCPU/GiB", "price/month", "room to grow")]
+    rows = [
+        (
+            tr("cloud"),
+            tr_in("cloud", "servers"),
+            tr("mode"),
+            "vCPU/GiB",
+            tr("price/month"),
+            tr("room to grow"),
+        )
+    ]
     for option in result.options:
         type_ = option.type
         # the resource that runs out first, and how much its usage can grow
         bottleneck, factor = option.limits[0]
-        price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
+        price = tr("unknown") if option.price is None else f"{option.price:,.0f} {type_.currency}"
         hosts, cpu_and_memory = f"{option.hosts} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
-        room = f"{_factor_text(factor)} ({bottleneck})"
+        room = f"{_factor_text(factor)} (" + bottleneck + ")"
         rows.append((type_.provider, hosts, option.mode, cpu_and_memory, price, room))
     without_prices = [row[:4] + row[5:] for row in rows]
     lines += ["", table(rows if priced else without_prices)]
     used = human(sum(best.memory.values()))
-    lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
-    lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
+    lines += [
+        "",
+        tr(
+            "Memory of one {type}, {used} of {memory}:",
+            type=best.type.name,
+            used=used,
+            memory=human(best.type.memory),
+        ),
+    ]
+    lines += [f"  {human(part):>9}  " + name for name, part in best.memory.items() if part]
     if best.mode == "cluster":
-        lines.append(f"Each host runs the primary of one of {best.hosts} shards, and a replica of another.")
-    fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
-    lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
-    load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
-    headroom = ", ".join(
-        f"{name} {_factor_text(factor)}" for name, factor in best.limits if factor < math.inf
+        lines.append(
+            tr(
+                "Each host runs the primary of one of {hosts} shards, and a replica of another.",
+                hosts=best.hosts,
+            )
+        )
+    fill = tr(
+        "Data may fill 90 % of maxmemory, {maxmemory} for each server.", maxmemory=human(best.maxmemory)
     )
-    lines += ["", wrapped(f"With {load} (--reads, --writes), usage can grow by these factors: {headroom}.")]
-    lines += [f"This load needs the setting {key}: {value}" for key, value in best.settings.items()]
+    lines.append(
+        wrapped(tr("{fill} Snapshots then need {disk} of free disk space.", fill=fill, disk=human(best.disk)))
+    )
+    load = tr(
+        "{reads:,.0f} reads and {writes:,.0f} writes a second", reads=demand.reads, writes=demand.writes
+    )
+    headroom = joined(
+        ", ", (name + f" {_factor_text(factor)}" for name, factor in best.limits if factor < math.inf)
+    )
+    lines += [
+        "",
+        wrapped(
+            tr(
+                "With {load} (--reads, --writes), usage can grow by these factors: {headroom}.",
+                load=load,
+                headroom=headroom,
+            )
+        ),
+    ]
+    lines += [
+        tr("This load needs the setting {key}: {value}", key=key, value=value)
+        for key, value in best.settings.items()
+    ]
     if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > _SLOW_SYNC_SECONDS:
-        slow_copy = (
-            f"A new replica needs about {duration(seconds)} to copy its shard. More shards shorten that."
+        slow_copy = tr(
+            "A new replica needs about {duration} to copy its shard. More shards shorten that.",
+            duration=duration(seconds),
         )
         lines.append(wrapped(slow_copy))
     restore = duration(max(10, math.ceil(best.restore_seconds(demand.keys))))
     lines.append(
-        f"A restore takes about {restore}, if each host reads {STORE_RATE / 1e6:.0f} MB/s from the store."
+        tr(
+            "A restore takes about {restore}, if each host reads {rate:.0f} MB/s from the store.",
+            restore=restore,
+            rate=STORE_RATE / 1e6,
+        )
     )
     if not priced:
-        lines.append("Prices are not known. Add yours with --import FILE (docs/size.md).")
-    return "\n".join(lines)
+        lines.append(tr("Prices are not known. Add yours with --import FILE (docs/size.md)."))
+    return joined("\n", lines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import tr
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.finding import listed
 from redkeep.model.health import APPLY, Condition
@@ -16,42 +17,54 @@ _MAX_WRITES_AGE_S = 600
 #: Backed-up writes are verified when the next snapshot is taken, once a day.
 _MAX_UNVERIFIED_S = 3 * 86400
 UNSCHEDULED_PAGE = "redkeep explain backup-overdue"
-UNSCHEDULED = (
+UNSCHEDULED = tr(
     "nothing takes the backups of backup.every, because systemd is not in use. Remove that key, or use cron. "
-    f"To see how: {UNSCHEDULED_PAGE}"
+    "To see how: {command}",
+    command=UNSCHEDULED_PAGE,
 )
 
 
 def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) -> Iterator[Condition]:
     """``interval`` is the number of seconds between snapshots, and ``name`` is the deployment's name."""
-    take_one = "To take one, or to see why that fails", "redkeep backup now"
-    log = "To see why, on the hosts", f"journalctl -u 'redkeep-{name}-backup*'"
+    take_one = tr("To take one, or to see why that fails"), "redkeep backup now"
+    log = tr("To see why, on the hosts"), f"journalctl -u 'redkeep-{name}-backup*'"
     unreadable = listed(times.unreadable)
     yield Condition.unless(
-        unreadable and f"the backup records on {unreadable} cannot be read. For the cause: redkeep check",
+        unreadable
+        and tr(
+            "the backup records on {hosts} cannot be read. For the cause: redkeep check", hosts=unreadable
+        ),
         "backups",
-        "the backup records can be read",
+        tr("the backup records can be read"),
         "unknown",
     )
     other = listed(times.other_store)
     yield Condition.unless(
-        other and f"{other}: backups go to another store, or use another key. To correct that: {APPLY}",
+        other
+        and tr(
+            "{hosts}: backups go to another store, or use another key. To correct that: {command}",
+            hosts=other,
+            command=APPLY,
+        ),
         "backups",
-        "the hosts use the store of the deployment file",
+        tr("the hosts use the store of the deployment file"),
         command=APPLY,
     )
     yield Condition.unless(
-        UNSCHEDULED if times.unscheduled else "", "backups", "backups are scheduled", command=UNSCHEDULED_PAGE
+        UNSCHEDULED if times.unscheduled else "",
+        "backups",
+        tr("backups are scheduled"),
+        command=UNSCHEDULED_PAGE,
     )
     for title, problem, (advice, command) in (
-        ("no snapshot is overdue", overdue_snapshot(times, interval, now), take_one),
+        (tr("no snapshot is overdue"), overdue_snapshot(times, interval, now), take_one),
         (
-            "the last backup succeeded",
-            times.problem and f"the last backup failed on {times.problem}",
+            tr("the last backup succeeded"),
+            times.problem and tr("the last backup failed on {problem}", problem=times.problem),
             take_one,
         ),
-        ("new writes are backed up", overdue_writes(times, now), log),
-        ("the backed-up writes are verified", unverified_writes(times, now), log),
+        (tr("new writes are backed up"), overdue_writes(times, now), log),
+        (tr("the backed-up writes are verified"), unverified_writes(times, now), log),
     ):
         yield Condition.unless(
             problem and f"{problem}. {advice}: {command}", "backups", title, command=command
@@ -59,22 +72,28 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
 
 
 def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
-    required = f"the deployment file requires one every {duration(interval)}"
+    required = tr("the deployment file requires one every {interval}", interval=duration(interval))
     if times.snapshot:
         age = now - times.snapshot
-        return f"the newest verified backup is {duration(age)} old; {required}" if age >= 2 * interval else ""
+        return (
+            tr("the newest verified backup is {age} old; {required}", age=duration(age), required=required)
+            if age >= 2 * interval
+            else ""
+        )
     if times.scheduled_since is not None and now - times.scheduled_since < min(2 * interval, _FIRST_BACKUP_S):
         return ""
-    return f"no backup is verified yet; {required}"
+    return tr("no backup is verified yet; {required}", required=required)
 
 
 def overdue_writes(times: BackupTimes, now: float) -> str:
     if times.writes is None or now - times.writes <= _MAX_WRITES_AGE_S:
         return ""
-    return f"new writes have not been backed up for {duration(now - times.writes)}"
+    return tr("new writes have not been backed up for {duration}", duration=duration(now - times.writes))
 
 
 def unverified_writes(times: BackupTimes, now: float) -> str:
     if times.unverified_since is None or (age := now - times.unverified_since) <= _MAX_UNVERIFIED_S:
         return ""
-    return f"the writes backed up in the last {duration(age)} were never verified by a test restore"
+    return tr(
+        "the writes backed up in the last {age} were never verified by a test restore", age=duration(age)
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 from redkeep.model.health import APPLY, Condition
 from redkeep.model.topology import Observed
@@ -18,38 +19,49 @@ def host_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
         host = desired.hosts[name]
         if host.layout.firewall in facts.digests:
             problem = firewall_problem(host, facts)
-            text = problem and f"{name}: {problem}. To repair that: {APPLY}"
-            yield Condition.unless(text, "deployment", "the firewall is loaded", command=APPLY)
+            text = problem and tr(
+                "{name}: {problem}. To repair that: {command}", name=name, problem=problem, command=APPLY
+            )
+            yield Condition.unless(text, "deployment", tr("the firewall is loaded"), command=APPLY)
         for node in desired.on(name):
             if node.name not in observed.views or node.name in observed.adopted:
                 continue
             if disk := missing_disk(node, observed):
                 text = f"{node.name}: {missing_disk_text(node, disk)}"
-                yield Condition("deployment", "every node has its data folder", "no", text, APPLY)
+                yield Condition("deployment", tr("every node has its data folder"), "no", text, APPLY)
             elif (
                 node.paths.name in facts.displaced_folders
                 or node.paths.own_config not in facts.existing_paths
             ):
-                text = (
-                    f"{node.name}: the files in {node.paths.data} were deleted, so a restart would lose its data. "
-                    f"To save it again: {APPLY}"
+                text = tr(
+                    "{node}: the files in {data} were deleted, so a restart would lose its data. "
+                    "To save it again: {command}",
+                    node=node.name,
+                    data=node.paths.data,
+                    command=APPLY,
                 )
-                yield Condition("deployment", "every node has its data folder", "no", text, APPLY)
+                yield Condition("deployment", tr("every node has its data folder"), "no", text, APPLY)
 
 
 def open_port_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
     """Whether the firewalls of the hosts' owner let applications and the other hosts in."""
-    title = "the hosts' firewalls let applications and nodes in"
+    title = tr("the hosts' firewalls let applications and nodes in")
     for name, facts in observed.facts.items():
         for changes in firewall_changes(desired, observed, name) if facts.started_folders else ():
             if changes.to_open:
-                text = (
-                    f"{name}: {changes.kind} blocks port {describe(changes.to_open)}, now or after a reboot. "
-                    f"To open it: {APPLY}"
+                text = tr(
+                    "{name}: {kind} blocks port {rules}, now or after a reboot. To open it: {command}",
+                    name=name,
+                    kind=changes.kind,
+                    rules=describe(changes.to_open),
+                    command=APPLY,
                 )
                 yield Condition("deployment", title, "no", text, APPLY)
         if any(firewall.kind == "firewalld" and not firewall.zones for firewall in facts.firewalls):
-            text = f"{name}: the rules of firewalld cannot be read. Try there: firewall-cmd --list-all-zones"
+            text = tr(
+                "{name}: the rules of firewalld cannot be read. Try there: firewall-cmd --list-all-zones",
+                name=name,
+            )
             yield Condition("deployment", title, "unknown", text)
     for ban in ban_findings(desired, observed):
         yield Condition("deployment", title, "no", f"{ban.subject}: {ban.evidence}: {ban.fix}", APPLY)
@@ -70,5 +82,14 @@ def backup_setup_problem(desired: Desired, observed: Observed) -> str:
             idle.append(name)
     backup = desired.spec.backup
     shared = backup and backup.to.startswith("/") and len(desired.hosts) > 1
-    cause = f" All hosts must share the directory {backup.to}." if backup and shared else ""
-    return f"scheduled backups do not run on {listed(idle)}.{cause} To start them: {APPLY}" if idle else ""
+    cause = tr(" All hosts must share the directory {folder}.", folder=backup.to) if backup and shared else ""
+    return (
+        tr(
+            "scheduled backups do not run on {hosts}.{cause} To start them: {command}",
+            hosts=listed(idle),
+            cause=cause,
+            command=APPLY,
+        )
+        if idle
+        else ""
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 from redkeep.model.health import APPLY, CHECK, NODES_ANSWER, Answer, Condition
 from redkeep.model.slots import SLOTS
@@ -14,7 +15,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.switchover import is_primary, replicas_of
 
-FOR_THE_FIX = "For the cause and the fix: redkeep check"
+FOR_THE_FIX = tr("For the cause and the fix: redkeep check")
 _NO_FAILOVER = "cluster-replica-no-failover"
 
 
@@ -23,31 +24,34 @@ def node_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
     views = {n.name: view for n in desired.nodes if (view := observed.views.get(n.name))}
     unlinked = listed(n for n, v in views.items() if v.role == "replica" and not v.link_up)
     yield Condition.unless(
-        unlinked and f"no replication link: {unlinked}. {FOR_THE_FIX}", "nodes", "every replica is linked"
+        unlinked and tr("no replication link: {nodes}. {advice}", nodes=unlinked, advice=FOR_THE_FIX),
+        "nodes",
+        tr("every replica is linked"),
     )
     if desired.spec.mode == "cluster":
         yield from _cluster_conditions({n.name: views[n.name] for n in desired.servers if n.name in views})
         return
     primaries = [n for n, v in views.items() if v.role == "primary"]
-    problem = "" if primaries else f"no primary answers. {FOR_THE_FIX}"
+    problem = "" if primaries else tr("no primary answers. {advice}", advice=FOR_THE_FIX)
     if len(primaries) > 1:
-        problem = (
-            f"{listed(primaries)} are all primaries, but only one should be. The others lose their writes when they "
-            "become replicas again. For the fix: redkeep check"
+        problem = tr(
+            "{primaries} are all primaries, but only one should be. The others lose their writes when they "
+            "become replicas again. For the fix: redkeep check",
+            primaries=listed(primaries),
         )
-    yield Condition.unless(problem, "nodes", "there is one primary")
+    yield Condition.unless(problem, "nodes", tr("there is one primary"))
 
 
 def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
     """Yields one condition for each reason why nodes do not answer, or one that holds."""
     by_reason: dict[tuple[Answer, str], list[str]] = {}
     for node in desired.nodes:
-        view = observed.nodes.get(node.name, Unreachable("not asked"))
+        view = observed.nodes.get(node.name, Unreachable(tr("not asked")))
         if isinstance(view, Unreachable):
             by_reason.setdefault(_why_silent(node, view, observed), []).append(node.name)
     for (answer, reason), nodes in by_reason.items():
         yield Condition(
-            "nodes", NODES_ANSWER, answer, f"{listed(nodes)}{reason}", APPLY if APPLY in reason else CHECK
+            "nodes", NODES_ANSWER, answer, listed(nodes) + reason, APPLY if APPLY in reason else CHECK
         )
     if not by_reason:
         yield Condition("nodes", NODES_ANSWER, "yes")
@@ -56,12 +60,12 @@ def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
 def _why_silent(node: DesiredNode, view: Unreachable, observed: Observed) -> tuple[Answer, str]:
     """Returns the answer, and the text that follows the node's name."""
     if isinstance(observed.hosts.get(node.host), Unreachable):
-        return "unknown", f": the host cannot be reached. {FOR_THE_FIX}"
+        return "unknown", tr(": the host cannot be reached. {advice}", advice=FOR_THE_FIX)
     if disk := missing_disk(node, observed):
         return "no", f": {missing_disk_text(node, disk)}"
     if view.client_counts:
         top = describe_top_client(view)
-        return "no", f" accepts no new client: {top}; redkeep apply closes these connections"
+        return "no", tr(" accepts no new client: {top}; redkeep apply closes these connections", top=top)
     return "no", f": {view.reason}. {FOR_THE_FIX}"
 
 
@@ -71,17 +75,21 @@ def _cluster_conditions(servers: dict[str, NodeView]) -> Iterator[Condition]:
 
     views = {n: v.cluster for n, v in servers.items() if v.cluster}
     failing = listed(n for n in servers if n not in views or not views[n].state_ok)
-    yield condition("every node reports a healthy cluster", failing and f"the Cluster is down for {failing}")
+    yield condition(
+        tr("every node reports a healthy cluster"),
+        failing and tr("the Cluster is down for {nodes}", nodes=failing),
+    )
     slot_maps = {
         tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for v in views.values()
     }
     missing = max((SLOTS - sum(last - first + 1 for first, last, _ in m) for m in slot_maps), default=0)
     yield condition(
-        "all 16384 hash slots are served", f"{missing} hash slots have no owner" if missing else ""
+        tr("all 16384 hash slots are served"),
+        tr("{count} hash slots have no owner", count=missing) if missing else "",
     )
     yield condition(
-        "all nodes agree on the owners of the slots",
-        "the nodes disagree about the owners of hash slots" if len(slot_maps) > 1 else "",
+        tr("all nodes agree on the owners of the slots"),
+        tr("the nodes disagree about the owners of hash slots") if len(slot_maps) > 1 else "",
     )
     cut_off = listed(
         n
@@ -91,7 +99,8 @@ def _cluster_conditions(servers: dict[str, NodeView]) -> Iterator[Condition]:
         )
     )
     yield condition(
-        "every node is connected with every other", cut_off and f"{cut_off} cannot reach all other nodes"
+        tr("every node is connected with every other"),
+        cut_off and tr("{nodes} cannot reach all other nodes", nodes=cut_off),
     )
 
 
@@ -109,19 +118,24 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
     # A replica that is down or has no link is reported already. Here, a replica follows the wrong server.
     short = listed(name for name, replicas in linked.items() if all_linked and len(replicas) < spec.replicas)
     yield Condition.unless(
-        short and f"too few replicas follow {short}. {FOR_THE_FIX}", "nodes", "every primary has its replicas"
+        short and tr("too few replicas follow {primaries}. {advice}", primaries=short, advice=FOR_THE_FIX),
+        "nodes",
+        tr("every primary has its replicas"),
     )
     if spec.mode == "standalone":
         return
-    name = "every primary has a replica that may be promoted"
+    name = tr("every primary has a replica that may be promoted")
     # Hosts that do not answer this computer might still answer the other hosts.
     doubt: Answer = "no" if len(observed.facts) == len(observed.hosts) else "unknown"
     if not primaries:
-        yield Condition("failover", name, "unknown", f"no primary answers. {FOR_THE_FIX}")
+        yield Condition("failover", name, "unknown", tr("no primary answers. {advice}", advice=FOR_THE_FIX))
     for primary, replicas in linked.items():
         if not replicas:
             yield Condition(
-                "failover", name, doubt, f"no replica is ready to replace {primary}. {FOR_THE_FIX}"
+                "failover",
+                name,
+                doubt,
+                tr("no replica is ready to replace {primary}. {advice}", primary=primary, advice=FOR_THE_FIX),
             )
         elif all(_is_barred(observed.views[n.name]) for n in replicas):
             yield _barred_condition(desired, name, primary, replicas[0].name)
@@ -131,13 +145,16 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
         # A failed primary still counts for the majority, but does not vote.
         clusters = (observed.views[n.name].cluster for n in primaries)
         total = max(sum(bool(m.slots) for m in cluster.nodes) for cluster in clusters if cluster)
-        problem, command = f"{len(primaries)} of {total} primaries answer", CHECK
+        problem, command = tr("{count} of {total} primaries answer", count=len(primaries), total=total), CHECK
         if len(primaries) == total:
-            problem, command = f"only {total} primaries have hash slots", "redkeep reshard --rebalance"
-        problem += f", too few to elect a replica if one of them fails. Next: {command}"
+            problem, command = (
+                tr("only {total} primaries have hash slots", total=total),
+                "redkeep reshard --rebalance",
+            )
+        problem += tr(", too few to elect a replica if one of them fails. Next: {command}", command=command)
         enough = len(primaries) - 1 >= majority(total)
         yield Condition.unless(
-            "" if enough else problem, "failover", "enough primaries can vote", doubt, command
+            "" if enough else problem, "failover", tr("enough primaries can vote"), doubt, command
         )
 
 
@@ -150,10 +167,18 @@ def _is_barred(replica: NodeView) -> bool:
 
 def _barred_condition(desired: Desired, name: str, primary: str, replica: str) -> Condition:
     key, value = (_NO_FAILOVER, "yes") if desired.spec.mode == "cluster" else ("replica-priority", "0")
-    advice, command = "To repair that", APPLY
+    advice, command = tr("To repair that"), APPLY
     if desired.spec.settings.get(key) == value:
-        advice = f"Remove {key} from the deployment file, then"
+        advice = tr("Remove {key} from the deployment file, then", key=key)
     elif key not in desired.node(replica).settings:
         command = f"redkeep cli {replica} CONFIG SET {key} no"
-    text = f"no replica may replace {primary}: {replica} has {key} {value}. {advice}: {command}"
+    text = tr(
+        "no replica may replace {primary}: {replica} has {key} {value}. {advice}: {command}",
+        primary=primary,
+        replica=replica,
+        key=key,
+        value=value,
+        advice=advice,
+        command=command,
+    )
     return Condition("failover", name, "no", text, command)

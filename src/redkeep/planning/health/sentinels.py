@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 from redkeep.model.health import APPLY, CHECK, Condition
 from redkeep.model.topology import Observed, SentinelEntry
@@ -25,7 +26,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
     """Judges the nodes that answer. ``nodes.py`` reports the others."""
 
     def condition(name: str, problem: str, command: str = CHECK) -> Condition:
-        fix = FOR_THE_FIX if command == CHECK else f"To repair that: {command}"
+        fix = FOR_THE_FIX if command == CHECK else tr("To repair that: {command}", command=command)
         return Condition.unless(problem and f"{problem}. {fix}", "failover", name, command=command)
 
     if not desired.sentinels:
@@ -37,16 +38,22 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
 
     idle = listed(name for name in sentinels if name not in entries)
     yield condition(
-        "every Sentinel watches the primary", idle and f"the primary is not watched by {idle}", APPLY
+        tr("every Sentinel watches the primary"),
+        idle and tr("the primary is not watched by {sentinels}", sentinels=idle),
+        APPLY,
     )
     watched = {entry.address for entry in entries.values()}
     names = listed(sorted(node.name if (node := desired.at(a)) else str(a) for a in watched))
     agree = len(watched) < 2 and (not primaries or all(desired.at(a) in primaries for a in watched))
     yield condition(
-        "the Sentinels agree on the primary",
+        tr("the Sentinels agree on the primary"),
         ""
         if agree
-        else f"the Sentinels watch {names}, but the primary is {listed(n.name for n in primaries) or 'down'}",
+        else tr(
+            "the Sentinels watch {names}, but the primary is {primaries}",
+            names=names,
+            primaries=listed(n.name for n in primaries) or tr("down"),
+        ),
     )
 
     def not_seen(entry: SentinelEntry) -> set[str]:
@@ -69,20 +76,26 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         for address in refusing_peers(entry)
         if (node := desired.at(address)) and node.name in observed.views
     ]
-    title = "every Sentinel is logged in to every server"
-    yield condition(title, _pairs(refused, "cannot log in to") if refused else "", APPLY)
+    title = tr("every Sentinel is logged in to every server")
+    yield condition(
+        title, _pairs(refused, tr("{sentinels} cannot log in to {others}")) if refused else "", APPLY
+    )
     if unknown := [pair for pair in pairs if pair not in logins]:
-        text = f"it is not known whether {_pairs(unknown, 'can log in to')}. {FOR_THE_FIX}"
+        text = (
+            _pairs(unknown, tr("it is not known whether {sentinels} can log in to {others}"))
+            + ". "
+            + FOR_THE_FIX
+        )
         yield Condition("failover", title, "unknown", text)
     missed = [
         (s, other) for s, others in unseen.items() for other in sorted(others) if (s, other) not in refused
     ]
     for name, of_sentinels in (
-        ("every Sentinel knows the others", True),
-        ("every Sentinel knows all replicas", False),
+        (tr("every Sentinel knows the others"), True),
+        (tr("every Sentinel knows all replicas"), False),
     ):
         these = [pair for pair in missed if (pair[1] in sentinels) == of_sentinels]
-        yield condition(name, _pairs(these, "cannot see") if these else "")
+        yield condition(name, _pairs(these, tr("{sentinels} cannot see {others}")) if these else "")
 
     for name, problem in failover_conditions(desired, observed.nodes):
         yield Condition.unless(problem, "failover", name, command=APPLY if APPLY in problem else CHECK)
@@ -90,15 +103,26 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
     tilted = [name for name in entries if observed.views[name].info.get("sentinel_tilt") == "1"]
     needed = max(desired.spec.quorum, majority(len(desired.sentinels)))
     if len(entries) - len(tilted) < needed:
-        text = f"{len(entries) - len(tilted)} of {len(desired.sentinels)} Sentinels can vote, and {needed} must agree"
+        text = tr(
+            "{count} of {total} Sentinels can vote, and {needed} must agree",
+            count=len(entries) - len(tilted),
+            total=len(desired.sentinels),
+            needed=needed,
+        )
         text += (
-            f": TILT mode on {listed(tilted)} ends 30 s after a stall or a jump of the clock"
+            tr(
+                ": TILT mode on {sentinels} ends 30 s after a stall or a jump of the clock",
+                sentinels=listed(tilted),
+            )
             if tilted
             else ""
         )
         all_seen = len(observed.facts) == len(observed.hosts)
         yield Condition(
-            "failover", "enough Sentinels can vote", "no" if all_seen else "unknown", f"{text}. {FOR_THE_FIX}"
+            "failover",
+            tr("enough Sentinels can vote"),
+            "no" if all_seen else "unknown",
+            f"{text}. {FOR_THE_FIX}",
         )
 
 
@@ -113,14 +137,17 @@ def renamed_command_conditions(desired: Desired, observed: Observed) -> Iterator
         and (command := key.rpartition(" ")[2].upper()) in _SENT_BY_SENTINELS
     ]
     if renamed:
-        problem = (
-            f"the servers do not know the name under which {_pairs(renamed, 'would send')} (rename-command)"
+        problem = _pairs(
+            renamed,
+            tr(
+                "the servers do not know the name under which {sentinels} would send {others} (rename-command)"
+            ),
         )
-        text = f"{problem}. To repair that: {APPLY}"
-        yield Condition("failover", "the Sentinels use the commands' real names", "no", text, APPLY)
+        text = tr("{problem}. To repair that: {command}", problem=problem, command=APPLY)
+        yield Condition("failover", tr("the Sentinels use the commands' real names"), "no", text, APPLY)
 
 
-def _pairs(pairs: list[tuple[str, str]], verb: str) -> str:
+def _pairs(pairs: list[tuple[str, str]], template: str) -> str:
     """Returns a text such as "a:26379, b:26379 cannot log in to a:6379"."""
     subjects, objects = (dict.fromkeys(names) for names in zip(*pairs, strict=True))
-    return f"{listed(subjects)} {verb} {listed(objects)}"
+    return template.format(sentinels=listed(subjects), others=listed(objects))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.errors import ReplyError, WireError
+from redkeep.messages import tr, trn
 from redkeep.model.health import APPLY, CHECK, Condition
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired
@@ -19,11 +20,15 @@ def write_conditions(
     desired: Desired, observed: Observed, test_writes: Mapping[str, WireError | None]
 ) -> Iterator[Condition]:
     """``test_writes`` maps each primary to the error of a test write, or to ``None`` if the write was accepted."""
-    problem = "no primary answers" + (" for some hash slots" if desired.spec.mode == "cluster" else "")
+    problem = (
+        tr("no primary answers for some hash slots")
+        if desired.spec.mode == "cluster"
+        else tr("no primary answers")
+    )
     yield Condition.unless(
         "" if is_writable(desired, observed) else f"{problem}. {FOR_THE_FIX}",
         "writes",
-        "every key has a primary",
+        tr("every key has a primary"),
         "no" if len(observed.facts) == len(observed.hosts) else "unknown",
     )
     for name, error in test_writes.items():
@@ -33,13 +38,21 @@ def write_conditions(
         if not problem and isinstance(error, ReplyError) and error.code == "NOREPLICAS":
             problem, command = _too_few_replicas(desired, name, observed.views[name])
         if not problem and isinstance(error, ReplyError):
-            problem = f"{name} refuses writes: {error.what.rstrip('.')}. {FOR_THE_FIX}"
+            problem = tr(
+                "{name} refuses writes: {reason}. {advice}",
+                name=name,
+                reason=error.what.rstrip("."),
+                advice=FOR_THE_FIX,
+            )
         elif not problem and error:
             command = f"redkeep cli {name} CLIENT UNPAUSE"
-            problem = (
-                f"{name} does not complete a write ({error.what}). If CLIENT PAUSE is the cause: {command}"
+            problem = tr(
+                "{name} does not complete a write ({reason}). If CLIENT PAUSE is the cause: {command}",
+                name=name,
+                reason=error.what,
+                command=command,
             )
-        yield Condition.unless(problem, "writes", "every primary accepts a write", command=command)
+        yield Condition.unless(problem, "writes", tr("every primary accepts a write"), command=command)
 
 
 def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, str]:
@@ -47,11 +60,20 @@ def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str,
     needed, good = view.config.get(_MIN_REPLICAS, ""), view.info.get("min_slaves_good_slaves")
     if not (needed.isdecimal() and good):
         return "", CHECK
-    problem = (
-        f"{name} refuses writes (NOREPLICAS): it needs {needed} replica{'s' * (needed != '1')}, has {good}"
+    problem = trn(
+        "{name} refuses writes (NOREPLICAS): it needs {count} replica, has {good}",
+        "{name} refuses writes (NOREPLICAS): it needs {count} replicas, has {good}",
+        int(needed),
+        name=name,
+        good=good,
     )
     if desired.node(name).settings.get(_MIN_REPLICAS, "0") != needed:
-        return f"{problem}. To restore {_MIN_REPLICAS}: {APPLY}", APPLY
+        return tr(
+            "{problem}. To restore {setting}: {command}",
+            problem=problem,
+            setting=_MIN_REPLICAS,
+            command=APPLY,
+        ), APPLY
     return f"{problem}. {FOR_THE_FIX}", CHECK
 
 
@@ -59,4 +81,4 @@ def limit_conditions(observed: Observed) -> Iterator[Condition]:
     """Yields a failing condition for each limit that is near: memory or disk space."""
     for warning in write_warnings(observed):
         if not warning.refused:
-            yield Condition("deployment", "memory and disks have room", "no", warning.text)
+            yield Condition("deployment", tr("memory and disks have room"), "no", warning.text)

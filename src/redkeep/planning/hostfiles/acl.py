@@ -29,6 +29,7 @@ from dataclasses import field, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
@@ -170,14 +171,16 @@ def publishing_note(engine: Engine) -> str:
     if engine.supports(Capability.ACL_SELECTORS):
         return ""
     if engine.supports(Capability.PUBSUB_ACL):
-        return (
-            f"{engine.name}: the application's user cannot PSUBSCRIBE, except to keyspace events, and apply disconnects "
+        return tr(
+            "{engine}: the application's user cannot PSUBSCRIBE, except to keyspace events, and apply disconnects "
             "clients that use it. This version has no other way to block forged Sentinel messages. SUBSCRIBE and PUBLISH "
-            "work. Redis 7.0 and later have no such limit"
+            "work. Redis 7.0 and later have no such limit",
+            engine=engine.name,
         )
-    return (
-        f"{engine.name}: anyone who can connect to a Sentinel, or to a server with the application's password, can "
-        "replace the primary with their own server. Use Redis 7.0 or later"
+    return tr(
+        "{engine}: anyone who can connect to a Sentinel, or to a server with the application's password, can "
+        "replace the primary with their own server. Use Redis 7.0 or later",
+        engine=engine.name,
     )
 
 

@@ -11,6 +11,7 @@ import re
 from urllib.parse import quote as percent_encoded
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.topology import Address
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
@@ -25,13 +26,15 @@ def check_secret(value: str, *, where: str = "") -> str:
     """
     if not value:
         raise UsageError(
-            "the password is empty", where=where, next="remove the key, and Redkeep generates a password"
+            tr("the password is empty"),
+            where=where,
+            next=tr("remove the key, and Redkeep generates a password"),
         )
     if _CONTROL.search(value):
         raise UsageError(
-            "the password contains a line break or another control character",
+            tr("the password contains a line break or another control character"),
             where=where,
-            next="use only printable characters (spaces and quotes are fine)",
+            next=tr("use only printable characters (spaces and quotes are fine)"),
         )
     return value
 
@@ -44,7 +47,8 @@ def quote(value: str) -> str:
     """
     if _CONTROL.search(value):
         raise UsageError(
-            "a setting contains a line break or another control character", next="write it on one line"
+            tr("a setting contains a line break or another control character"),
+            next=tr("write it on one line"),
         )
     return '"' + "".join(map(_QUOTED.__getitem__, value.encode())) + '"'
 
@@ -59,7 +63,10 @@ _QUOTED = tuple(
 def acl_word(value: str) -> str:
     """Validates one word of an aclfile (a user name or rule). The format cannot quote a space."""
     if not value or _NOT_AN_ACL_WORD.search(value):
-        raise UsageError(f"invalid word for an ACL: {value!r}", next="remove spaces and control characters")
+        raise UsageError(
+            tr("invalid word for an ACL: {value!r}", value=value),
+            next=tr("remove spaces and control characters"),
+        )
     return value
 
 

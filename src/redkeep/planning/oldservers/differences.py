@@ -7,6 +7,7 @@ import posixpath
 import re
 from collections.abc import Iterator, Mapping
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.managedsettings import is_socket_path, key_for_setting
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_loopback
@@ -82,22 +83,36 @@ def _server_differences(
             yield from _socket_change(desired, node, view)
         elif name not in new:
             if not is_default:
-                yield f"{name} {_shown(value)} is dropped: {node.engine.name} does not list this setting"
+                yield tr(
+                    "{name} {value} is dropped: {engine} does not list this setting",
+                    name=name,
+                    value=_shown(value),
+                    engine=node.engine.name,
+                )
         elif is_default:
             changed_defaults.append(f"{name} {_shown(value)} -> {_shown(new[name])}")
         else:
             line = _line_to_keep(name, value, old)
-            keep = f"To keep it, write {line}" if line else "It cannot be kept"
-            yield f"{name} changes from {_shown(value)} to {_shown(new[name])}. {keep}"
+            keep = tr("To keep it, write {line}", line=line) if line else tr("It cannot be kept")
+            yield tr(
+                "{name} changes from {old} to {new}. {keep}",
+                name=name,
+                old=_shown(value),
+                new=_shown(new[name]),
+                keep=keep,
+            )
     if changed_defaults:
-        yield (
-            f"settings that had their default change: {', '.join(changed_defaults)}. To keep one, "
-            "write it under `settings` (not possible for cluster-*)"
+        yield tr(
+            "settings that had their default change: {changes}. To keep one, "
+            "write it under `settings` (not possible for cluster-*)",
+            changes=", ".join(changed_defaults),
         )
     if bind := _bind_change(node, old.get("bind", "")):
         yield bind
     if old.get("logfile"):
-        yield f"the log moves to {node.paths.data.replace(f'/{node.port}/', '/PORT/')}/server.log"
+        yield tr(
+            "the log moves to {data}/server.log", data=node.paths.data.replace(f"/{node.port}/", "/PORT/")
+        )
 
 
 def socket_pattern(view: NodeView) -> str:
@@ -113,11 +128,20 @@ def _socket_change(desired: Desired, node: DesiredNode, view: NodeView) -> Itera
     if not path:
         return
     if pattern and pattern.replace("{port}", str(node.port)) == requested_path(desired.spec, node.port):
-        yield f"the Unix socket {pattern} stays, as a symbolic link. Like 127.0.0.1, it is open to all users of the host"
+        yield tr(
+            "the Unix socket {pattern} stays, as a symbolic link. Like 127.0.0.1, it is open to all users of the host",
+            pattern=pattern,
+        )
     elif pattern:
-        yield f"the Unix socket {pattern} goes away. To keep it, write settings: {{unixsocket: {json.dumps(pattern)}}}"
+        yield tr(
+            "the Unix socket {pattern} goes away. To keep it, write settings: {{unixsocket: {quoted}}}",
+            pattern=pattern,
+            quoted=json.dumps(pattern),
+        )
     else:
-        yield f"the Unix socket {path} goes away: applications that use it must connect to 127.0.0.1"
+        yield tr(
+            "the Unix socket {path} goes away: applications that use it must connect to 127.0.0.1", path=path
+        )
 
 
 def _bind_change(node: DesiredNode, old: str) -> str:
@@ -126,13 +150,18 @@ def _bind_change(node: DesiredNode, old: str) -> str:
     if node.network.bind == (LOOPBACK,) and not all(
         a not in ("*", "::*", "0.0.0.0") and is_loopback(a) for a in addresses
     ):
-        return (
-            f"the server listens only on {LOOPBACK}: other hosts no longer reach it. To keep that, write "
-            "hosts: [{name: local, private: ADDRESS}]"
+        return tr(
+            "the server listens only on {loopback}: other hosts no longer reach it. To keep that, write "
+            "hosts: [{{name: local, private: ADDRESS}}]",
+            loopback=LOOPBACK,
         )
     if addresses & {"*", "0.0.0.0"}:
-        return f"the server listens only on {new}, and no longer on all addresses of its host"
-    return "" if addresses == set(node.network.bind) else f"bind changes from {old} to {new}"
+        return tr("the server listens only on {new}, and no longer on all addresses of its host", new=new)
+    return (
+        ""
+        if addresses == set(node.network.bind)
+        else tr("bind changes from {old} to {new}", old=old, new=new)
+    )
 
 
 def _line_to_keep(name: str, value: str, old: Mapping[str, str]) -> str:
@@ -155,22 +184,39 @@ def _sentinel_differences(
         for name in _SENTINEL_SCRIPTS:
             if script := entry.settings.get(name):
                 instead = (
-                    "To be notified, write `alerts` into the deployment file, and run redkeep watch"
+                    tr("To be notified, write `alerts` into the deployment file, and run redkeep watch")
                     if name == "notification-script"
-                    else "What it does, such as moving a virtual IP address, no longer follows the primary"
+                    else tr(
+                        "What it does, such as moving a virtual IP address, no longer follows the primary"
+                    )
                 )
-                yield f"the Sentinels no longer run their {name} {script}. {instead}"
+                yield tr(
+                    "the Sentinels no longer run their {name} {script}. {instead}",
+                    name=name,
+                    script=script,
+                    instead=instead,
+                )
         for name, new in sentinel_settings(desired.spec).items():
             if (value := entry.settings.get(name, new)) != new:
-                keep = f". To keep it, write failover: {value}" if name == "down-after-milliseconds" else ""
-                yield f"the Sentinels' {name} changes from {value} to {new}{keep}"
+                keep = (
+                    tr(". To keep it, write failover: {value}", value=value)
+                    if name == "down-after-milliseconds"
+                    else ""
+                )
+                yield tr(
+                    "the Sentinels' {name} changes from {value} to {new}{keep}",
+                    name=name,
+                    value=value,
+                    new=new,
+                    keep=keep,
+                )
     for line in (process.settings or {}).get("sentinel", ()):
         words = line.split()
         if words and not _SENTINEL_NOT_COMPARED.fullmatch(words[0]) and words[-1] not in ("no", "0"):
-            yield f"the Sentinels' setting `{line}` is dropped"
+            yield tr("the Sentinels' setting `{line}` is dropped", line=line)
     for path in (process.settings or {}).get("unixsocket", ())[-1:]:
-        yield f"the Sentinel's Unix socket {path} goes away"
+        yield tr("the Sentinel's Unix socket {path} goes away", path=path)
 
 
 def _shown(value: str) -> str:
-    return value or "(empty)"
+    return value or tr("(empty)")

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.migrateadvice import migrate_instead, source_url
@@ -16,25 +17,28 @@ from redkeep.planning.placing.placement import host_of, port_of
 _BUILT_IN_MODULES = frozenset({"vectorset", "lua"})
 #: Fewer primaries have no majority for a failover.
 _MIN_SHARDS = 3
-USES_TLS = "it uses TLS"
-IN_CONTAINER = "it runs in a container"
+USES_TLS = tr("it uses TLS")
+IN_CONTAINER = tr("it runs in a container")
 
 
 def obstacles(view: NodeView, modules: Iterable[str]) -> Iterator[str]:
     """Yields the reasons why this node cannot be taken over, whatever the deployment file says."""
     if not view.engine.supports(Capability.REPLICA_NAMES):
-        yield f"{view.engine.name} is too old: 5.0 or later is needed"
+        yield tr("{engine} is too old: 5.0 or later is needed", engine=view.engine.name)
     if view.info.get("process_id") == "1":
         yield IN_CONTAINER
     if view.config.get("tls-port", "0") != "0":
         yield USES_TLS
     lacks_acl = view.engine.supports(Capability.SENTINEL_ACL) and not view.acl
     if lacks_acl or not (view.role == "sentinel" or view.config):
-        yield "this Redis user is not allowed to run ACL and CONFIG, or rename-command hides them"
+        yield tr("this Redis user is not allowed to run ACL and CONFIG, or rename-command hides them")
     if loaded := sorted(set(modules) - _BUILT_IN_MODULES):
-        yield f"it has modules ({', '.join(loaded)})"
+        yield tr("it has modules ({loaded})", loaded=", ".join(loaded))
     if len(view.monitored) > 1:
-        yield f"this Sentinel watches several primaries ({', '.join(e.name for e in view.monitored)})"
+        yield tr(
+            "this Sentinel watches several primaries ({monitored})",
+            monitored=", ".join(e.name for e in view.monitored),
+        )
     if view.cluster:
         yield from _cluster_obstacles(view.cluster)
 
@@ -42,11 +46,19 @@ def obstacles(view: NodeView, modules: Iterable[str]) -> Iterator[str]:
 def _cluster_obstacles(cluster: ClusterView) -> Iterator[str]:
     counts = replica_counts(cluster)
     if len(counts) < _MIN_SHARDS:
-        yield f"its Cluster needs {_MIN_SHARDS} primaries with hash slots, and has {len(counts)}"
+        yield tr(
+            "its Cluster needs {min_shards} primaries with hash slots, and has {count}",
+            min_shards=_MIN_SHARDS,
+            count=len(counts),
+        )
     elif min(counts) != max(counts):
-        yield f"the primaries of its Cluster have {min(counts)} to {max(counts)} replicas, and all need the same number"
+        yield tr(
+            "the primaries of its Cluster have {fewest} to {most} replicas, and all need the same number",
+            fewest=min(counts),
+            most=max(counts),
+        )
     if cluster.me.bus_port not in (0, cluster.me.address.port + BUS_OFFSET):
-        yield f"its Cluster bus is not on its port + {BUS_OFFSET}"
+        yield tr("its Cluster bus is not on its port + {bus_offset}", bus_offset=BUS_OFFSET)
 
 
 def replica_counts(cluster: ClusterView) -> list[int]:
@@ -65,7 +77,7 @@ def cannot_take_over(spec: Spec, views: Mapping[str, NodeView], name: str, why: 
     primary = next((node for node, view in views.items() if view.role == "primary"), None)
     source = source_url(spec, host_of(primary), port_of(primary)) if primary else source_url(spec)
     return RefusedError(
-        f"Redkeep cannot take over {name}: {why}; nothing was changed",
+        tr("Redkeep cannot take over {name}: {why}; nothing was changed", name=name, why=why),
         where=name,
         next=migrate_instead(source),
     )

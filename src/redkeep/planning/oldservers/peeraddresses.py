@@ -9,6 +9,7 @@ import ipaddress
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.privateranges import is_loopback, is_public
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
@@ -37,15 +38,22 @@ def check_peer_addresses(desired: Desired, observed: Observed) -> None:
             continue
         if spec.mode == "cluster" or not any(parsed in ipaddress.ip_network(s) for s in spec.allow_from):
             key = "private" if is_own and not is_public(address) else "public"
-            edits[address] = f"`{key}: {address}` for host {name}"
+            edits[address] = tr("`{key}: {address}` for host {name}", key=key, address=address, name=name)
     if edits:
         has_public = spec.clients != "public" and any(map(is_public, edits))
         raise RefusedError(
-            f"the servers reach each other at {', '.join(edits)}, which the deployment file does not have, "
-            "so Redkeep's firewall would separate them; nothing was changed",
+            tr(
+                "the servers reach each other at {addresses}, which the deployment file does not have, "
+                "so Redkeep's firewall would separate them; nothing was changed",
+                addresses=", ".join(edits),
+            ),
             where=spec.name,
-            next=f"write {', '.join(edits.values())}"
-            + (". If applications use public addresses too, write `clients: public`" if has_public else ""),
+            next=tr("write {value}", value=", ".join(edits.values()))
+            + (
+                tr(". If applications use public addresses too, write `clients: public`")
+                if has_public
+                else ""
+            ),
         )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
@@ -45,5 +46,5 @@ def own_login_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the step that ends the shared login. It runs before the applications' user loses its rights."""
     if any(_uses_shared_login(view) for _, view in desired.answering_servers(observed)):
         yield Step(
-            "logins", "use-own-users", "", why="the nodes still log in with the applications' password"
+            "logins", "use-own-users", "", why=tr("the nodes still log in with the applications' password")
         )

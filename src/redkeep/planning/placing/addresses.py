@@ -13,6 +13,7 @@ from dataclasses import field, replace
 from typing import Any, Literal
 
 from redkeep.errors import SpecError
+from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.finding import listed
@@ -26,9 +27,9 @@ from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_ad
 AddressMode = Literal["private", "public", "hairpin", "client-address"]
 
 _SERVER_TRAFFIC = {
-    "cluster": "the Cluster bus and replication",
-    "sentinel": "replication and Sentinel messages",
-    "standalone": "replication",
+    "cluster": tr("the Cluster bus and replication"),
+    "sentinel": tr("replication and Sentinel messages"),
+    "standalone": tr("replication"),
 }
 
 
@@ -117,7 +118,7 @@ def plan_addresses(
         return AddressPlan(
             {first_host.name: loopback},
             "private",
-            "everything is on this machine, and announces 127.0.0.1",
+            tr("everything is on this machine, and announces 127.0.0.1"),
             (),
         )
     facts = facts or {}
@@ -143,7 +144,7 @@ def plan_addresses(
     suggestion = ""
     one_network_with_nat = len(_hosts_per_network(detected)) == 1 and not _no_host_behind_nat(detected)
     if mode != "private" and spec.clients == "private" and one_network_with_nat:
-        suggestion = (
+        suggestion = tr(
             "all hosts are in one network now. If all applications are there too, remove the key `public` "
             "from each host. Then servers announce private addresses"
         )
@@ -168,23 +169,23 @@ def decide_tls(
     public_traffic = address_plan.public_traffic
     if spec.tls is True and not engine.tls:
         raise SpecError(
-            f"the file sets `tls: true`, but {engine} was built without TLS",
+            tr("the file sets `tls: true`, but {engine} was built without TLS", engine=engine),
             where=f"engine: source: {spec.engine.source}",
-            next="use the distribution's package or a tarball, or write tls: false",
+            next=tr("use the distribution's package or a tarball, or write tls: false"),
         )
     if spec.tls is True:
-        return TlsDecision(True, "set in the deployment file")
+        return TlsDecision(True, tr("set in the deployment file"))
     if spec.tls is False:
-        return TlsDecision(False, "set in the deployment file", public_traffic)
+        return TlsDecision(False, tr("set in the deployment file"), public_traffic)
     if decided and decided.tls:
-        return TlsDecision(True, "unchanged since the first apply")
+        return TlsDecision(True, tr("unchanged since the first apply"))
     if not public_traffic:
-        return TlsDecision(False, "nothing crosses public addresses")
+        return TlsDecision(False, tr("nothing crosses public addresses"))
     if decided and (decided.public or decided.clients == "public"):
-        return TlsDecision(False, "unchanged since the first apply", public_traffic)
+        return TlsDecision(False, tr("unchanged since the first apply"), public_traffic)
     if engine.tls:
-        return TlsDecision(True, f"crosses public addresses: {'; '.join(public_traffic)}")
-    return TlsDecision(False, f"{engine} was built without TLS", public_traffic)
+        return TlsDecision(True, tr("crosses public addresses") + ": " + "; ".join(public_traffic))
+    return TlsDecision(False, tr("{engine} was built without TLS", engine=engine), public_traffic)
 
 
 def _hosts_per_network(hosts: Mapping[str, HostAddresses]) -> Counter[str]:
@@ -203,39 +204,49 @@ def _choose_mode(
     public_clients = spec.clients == "public"
     was_public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
     if decided and was_public and not several_networks and decided.clients == spec.clients == "private":
-        return "public", "servers announce public addresses, unchanged since the first apply"
+        return "public", tr("servers announce public addresses, unchanged since the first apply")
     if not several_networks and not public_clients:
-        return "private", "private, because applications and servers are in one network"
+        return "private", tr("private, because applications and servers are in one network")
     if several_networks:
-        why = f"public, because the hosts are in {len(networks)} networks"
+        why = tr("public, because the hosts are in {count} networks", count=len(networks))
         if public_clients:
-            why = (
+            why = tr(
                 "public, because applications are outside the hosts' networks, "
-                f"and the hosts are in {len(networks)} networks"
+                "and the hosts are in {count} networks",
+                count=len(networks),
             )
         shared = [name for name, count in networks.items() if count > 1]
-        hairpin = (
-            f"; hosts within {', '.join(shared[:4])} reach each other through their provider's NAT (hairpin)"
+        hairpin = tr(
+            "; hosts within {networks} reach each other through their provider's NAT (hairpin)",
+            networks=", ".join(shared[:4]),
         )
         return "public", why + (hairpin if shared and not _no_host_behind_nat(detected) else "")
     has_client_address = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
     if has_client_address and not was_public:
         return (
             "client-address",
-            f"servers use private addresses, and {engine} announces a separate public address to clients",
+            tr(
+                "servers use private addresses, and {engine} announces a separate public address to clients",
+                engine=engine,
+            ),
         )
     if _no_host_behind_nat(detected) or spec.nodes_total + spec.sentinels == 1:
         return (
             "public",
-            "applications are outside the hosts' network: servers announce their public addresses",
+            tr("applications are outside the hosts' network: servers announce their public addresses"),
         )
     reason = (
-        f", because {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
+        tr(", because {engine} has no separate address for clients", engine=engine)
+        if spec.mode == "cluster" and engine
+        else ""
     )
     if has_client_address:
-        reason = ", unchanged since the first apply"
-    why = f"applications are outside the hosts' network: servers announce public addresses, to each other as well{reason}"
-    return "hairpin", f"{why}; hosts reach each other through their provider's NAT (hairpin)"
+        reason = tr(", unchanged since the first apply")
+    why = tr(
+        "applications are outside the hosts' network: servers announce public addresses, to each other as well{reason}",
+        reason=reason,
+    )
+    return "hairpin", tr("{why}; hosts reach each other through their provider's NAT (hairpin)", why=why)
 
 
 def _no_host_behind_nat(detected: Mapping[str, HostAddresses]) -> bool:
@@ -247,28 +258,34 @@ def _require_addresses(spec: Spec, detected: Mapping[str, HostAddresses], mode: 
     no_private = [host for host, addrs in detected.items() if not addrs.private]
     if no_private and mode in ("private", "client-address"):
         raise SpecError(
-            f"the private address of {listed(no_private, 4)} could not be found on the host",
+            tr("the private address of {hosts} could not be found on the host", hosts=listed(no_private, 4)),
             where=f"hosts: {listed(no_private, 4)}",
-            next="add the key `private` with the host's address inside its network",
+            next=tr("add the key `private` with the host's address inside its network"),
         )
     no_public = [host for host, addrs in detected.items() if not addrs.public]
     if no_public and mode != "private":
         reason = (
-            "applications are outside the hosts' network"
+            tr("applications are outside the hosts' network")
             if spec.clients == "public"
-            else "the other hosts use public addresses"
+            else tr("the other hosts use public addresses")
         )
         logins = {host: spec.host(host).ssh_host for host in no_public}
         ssh_addresses = ", ".join(
             f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local")
         )
         raise SpecError(
-            f"no public address is known for {listed(no_public, 4)}, and {reason}",
+            tr(
+                "no public address is known for {hosts}, and {reason}",
+                hosts=listed(no_public, 4),
+                reason=reason,
+            ),
             where=f"hosts: {listed(no_public, 4)}",
-            next="add the key `public` with the host's public address"
-            + (f" (ssh uses {ssh_addresses})" if ssh_addresses else "")
-            + ". Or, if private addresses are routed between all hosts, give all hosts the same value for the key "
-            "`network`, and remove the key `public`",
+            next=tr("add the key `public` with the host's public address")
+            + (tr(" (ssh uses {ssh_addresses})", ssh_addresses=ssh_addresses) if ssh_addresses else "")
+            + tr(
+                ". Or, if private addresses are routed between all hosts, give all hosts the same value for the key "
+                "`network`, and remove the key `public`"
+            ),
         )
 
 
@@ -303,14 +320,35 @@ def _public_traffic(spec: Spec, hosts: Mapping[str, HostAddresses], mode: Addres
         traffic = _SERVER_TRAFFIC[spec.mode]
         networks = _hosts_per_network(hosts)
         if len(networks) > 1:
-            yield f"hosts of {listed(sorted(networks), 4)}: {traffic}, over the internet"
+            yield tr(
+                "hosts of {networks}: {traffic}, over the internet",
+                networks=listed(sorted(networks), 4),
+                traffic=traffic,
+            )
         shared = sorted(name for name, count in networks.items() if count > 1)
         if shared or not networks:
-            within = f"hosts within {listed(shared, 4)}" if shared else "hosts"
-            route = "their network" if _no_host_behind_nat(hosts) else "their provider's NAT"
-            yield f"{within}: {traffic}, over {route}, by public addresses"
+            within = (
+                tr("hosts within {networks}", networks=listed(shared, 4))
+                if shared
+                else tr_in("traffic", "hosts")
+            )
+            route = tr("their network") if _no_host_behind_nat(hosts) else tr("their provider's NAT")
+            yield tr(
+                "{within}: {traffic}, over {route}, by public addresses",
+                within=within,
+                traffic=traffic,
+                route=route,
+            )
     public_clients = spec.clients == "public"
     if public_clients or public_hosts:
         names = listed(hosts if public_clients else public_hosts, 4)
-        route = "the internet" if public_clients or mode == "public" else "their network, by public addresses"
-        yield f"applications and {names}: commands, replies and passwords, over {route}"
+        route = (
+            tr("the internet")
+            if public_clients or mode == "public"
+            else tr("their network, by public addresses")
+        )
+        yield tr(
+            "applications and {names}: commands, replies and passwords, over {route}",
+            names=names,
+            route=route,
+        )

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import merge_cidrs
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.hostfirewall import Opening
@@ -118,14 +119,17 @@ def open_ports_warning(spec: Spec, rules: Iterable[InboundRule]) -> str:
     if not any(rule.source in ANYWHERE for rule in rules):
         return ""
     reason = (
-        "Applications use public addresses, although the file says clients: private (the reason is under Addresses). "
+        tr(
+            "Applications use public addresses, although the file says clients: private (the reason is under Addresses). "
+        )
         if spec.clients == "private"
         else ""
     )
-    return (
-        f"{reason}Any address on the internet can connect to these ports if the security group lets it in; only the "
+    return tr(
+        "{reason}Any address on the internet can connect to these ports if the security group lets it in; only the "
         "password protects them. To let in your applications only, add their addresses to the file, as in "
-        "allow_from: [203.0.113.7]"
+        "allow_from: [203.0.113.7]",
+        reason=reason,
     )
 
 

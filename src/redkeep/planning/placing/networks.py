@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Mapping
 
 from redkeep.errors import SpecError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import HostSpec, network_of
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import is_private
@@ -59,17 +60,25 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
     if facts:
         if private and facts.addresses and private not in (*facts.addresses, facts.outgoing_address):
             raise SpecError(
-                f"{private} is not an address of {host.name}",
+                tr("{private} is not an address of {host}", private=private, host=host.name),
                 where=f"hosts: {host.name}: private",
-                next=f"the host has {', '.join(facts.addresses)}: write one of these, or remove the key `private`",
+                next=tr(
+                    "the host has {addresses}: write one of these, or remove the key `private`",
+                    addresses=", ".join(facts.addresses),
+                ),
             )
         if not private and (private := _private_address(facts, announced)):
             source = (
-                "the source of its default route"
+                tr("the source of its default route")
                 if private == facts.outgoing_address
-                else "its only private address"
+                else tr("its only private address")
             )
-            note = f"{host.name}: address {private} was found on the host ({source})"
+            note = tr(
+                "{host}: address {private} was found on the host ({source})",
+                host=host.name,
+                private=private,
+                source=source,
+            )
     public_on_host = [a for a in facts.addresses if _is_usable(a) and not is_private(a)] if facts else []
     public = host.public or (private if private and not is_private(private) else "")
     if not public and (announced in public_on_host or len(public_on_host) == 1):

@@ -14,8 +14,9 @@ from dataclasses import replace
 from itertools import count
 from typing import Literal
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
+from redkeep.model.finding import either, listed
 from redkeep.model.topology import BUS_OFFSET, Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.solver import Assignment, PlacementSolver
@@ -147,9 +148,9 @@ def unused_hosts(spec: Spec, placement: Placement) -> str:
         for number in range(current + 1, current + len(spec.hosts)):
             after = place(spec.model_copy(update={key: number}), existing)
             if used := [host for host in unused if after.on(host)]:
-                options.append(f"{key}: {number} uses {listed(used)}")
+                options.append(tr("{key}: {number} uses {used}", key=key, number=number, used=listed(used)))
                 break
-    return "; ".join([f"not used: {listed(unused)}", " or ".join(options)])
+    return "; ".join([tr("not used: {unused}", unused=listed(unused)), either(options)])
 
 
 def _arrange(

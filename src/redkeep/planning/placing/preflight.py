@@ -6,8 +6,9 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import Finding, Severity, listed
+from redkeep.model.finding import Finding, Severity, all_of, listed
 from redkeep.model.topology import HostFacts, Listener, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.units import FULL_SYSTEMD
@@ -43,13 +44,11 @@ def preflight(
     reachable = {
         host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in address_plan.hosts
     }
-    firewalls = {
-        host: " and ".join(firewall.kind for firewall in f.firewalls) for host, f in reachable.items()
-    }
+    firewalls = {host: all_of(firewall.kind for firewall in f.firewalls) for host, f in reachable.items()}
     findings = list(blocked_paths(spec, address_plan, probes, firewalls))
     if skew := clock_skew(reachable):
-        why = "keys expire at different times on different hosts, and log entries cannot be compared"
-        fix = "run chrony or systemd-timesyncd on every host, and check with timedatectl"
+        why = tr("keys expire at different times on different hosts, and log entries cannot be compared")
+        fix = tr("run chrony or systemd-timesyncd on every host, and check with timedatectl")
         findings.append(Finding("preflight-clock", "warning", skew.fast, str(skew), why, fix))
     for host, host_facts in reachable.items():
         nodes = placement.on(host)
@@ -96,22 +95,27 @@ def _check_ports(
 
 def _port_conflict(node: PlacedNode, port: int, listener: Listener) -> Finding:
     is_redis = any(word in listener.process for word in ("redis", "valkey", "sentinel"))
-    pid = f", pid {listener.pid}" if listener.pid else ""
+    pid = tr(", pid {pid}", pid=listener.pid) if listener.pid else ""
     key = "sentinel_port" if node.kind == "sentinel" else "port"
     if is_redis:
-        why = "that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone"
+        why = tr("that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone")
     elif port == node.port:
-        why = f"{node.name} needs this port"
+        why = tr("{node} needs this port", node=node.name)
     else:
-        why = f"{node.name} needs this port for the Cluster bus"
+        why = tr("{node} needs this port for the Cluster bus", node=node.name)
     return Finding(
         rule="preflight-other-redis" if is_redis else "preflight-port-taken",
         severity="error",
         subject=f"{node.host}:{port}",
-        evidence=f"port {port} is taken: {listener.process or 'an unknown program'}{pid} "
-        f"listens on {listener.address}",
+        evidence=tr(
+            "port {port} is taken: {process}{pid} listens on {address}",
+            port=port,
+            process=listener.process or tr("an unknown program"),
+            pid=pid,
+            address=listener.address,
+        ),
         why=why,
-        fix=f"set the key `{key}` to a different port in the deployment file",
+        fix=tr("set the key `{key}` to a different port in the deployment file", key=key),
     )
 
 
@@ -131,18 +135,27 @@ def _check_ephemeral_ports(
     if not at_risk:
         return
     example, owner = at_risk[0], node_at[at_risk[0]]
-    bus_note = "" if example == owner.port else f", the Cluster bus of {owner.name},"
+    bus_note = "" if example == owner.port else tr(", the Cluster bus of {owner},", owner=owner.name)
     to_reserve = ",".join(filter(None, [reserved, *map(str, at_risk)]))
     setting = f"net.ipv4.ip_local_reserved_ports={to_reserve}"
     yield Finding(
         rule="preflight-outgoing-ports",
         severity="warning",
         subject=host,
-        evidence=f"port {example}{bus_note} is in the host's range for outgoing connections ({first} to {last})"
-        + (f"; other ports in this range: {len(at_risk) - 1}" if at_risk[1:] else ""),
-        why="the server cannot start while an outgoing connection uses its port",
-        fix="change the key `port` in the deployment file, or reserve the ports as root on the host:\n"
-        f"  sysctl -w {setting}\n  echo {setting} >/etc/sysctl.d/90-redkeep-ports.conf",
+        evidence=tr(
+            "port {port}{bus_note} is in the host's range for outgoing connections ({first} to {last})",
+            port=example,
+            bus_note=bus_note,
+            first=first,
+            last=last,
+        )
+        + (tr("; other ports in this range: {count}", count=len(at_risk) - 1) if at_risk[1:] else ""),
+        why=tr("the server cannot start while an outgoing connection uses its port"),
+        fix=tr(
+            "change the key `port` in the deployment file, or reserve the ports as root on the host:\n"
+            "  sysctl -w {setting}\n  echo {setting} >/etc/sysctl.d/90-redkeep-ports.conf",
+            setting=setting,
+        ),
     )
 
 
@@ -163,10 +176,21 @@ def _check_memory(
         rule="preflight-memory",
         severity=severity,
         subject=host,
-        evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(needed)}, host has {_size(facts.memory)}",
-        why="snapshots and full synchronisations fork the server, and every page written meanwhile is copied. "
-        "Buffers need memory too. When memory runs out, the kernel kills the server",
-        fix=f"set maxmemory: {suggested_mib}MiB or less in the deployment file, or use hosts with more memory",
+        evidence=tr(
+            "{servers} x maxmemory {maxmemory} = {needed}, host has {memory}",
+            servers=servers,
+            maxmemory=_size(spec.maxmemory or 0),
+            needed=_size(needed),
+            memory=_size(facts.memory),
+        ),
+        why=tr(
+            "snapshots and full synchronisations fork the server, and every page written meanwhile is copied. "
+            "Buffers need memory too. When memory runs out, the kernel kills the server"
+        ),
+        fix=tr(
+            "set maxmemory: {suggested_mib}MiB or less in the deployment file, or use hosts with more memory",
+            suggested_mib=suggested_mib,
+        ),
     )
 
 
@@ -188,12 +212,20 @@ def _check_disk(
         rule="preflight-disk",
         severity="error" if facts.disk_free < minimum else "warning",
         subject=host,
-        evidence=f"{_size(facts.disk_free)} of disk space are free, and {_size(needed)} are needed when memory is full",
-        why=f"persistence: {spec.persistence} keeps up to {copies} times a node's memory on disk; on a full disk "
-        "a server refuses writes"
+        evidence=tr(
+            "{free} of disk space are free, and {needed} are needed when memory is full",
+            free=_size(facts.disk_free),
+            needed=_size(needed),
+        ),
+        why=tr(
+            "persistence: {persistence} keeps up to {copies} times a node's memory on disk; on a full disk "
+            "a server refuses writes",
+            persistence=spec.persistence,
+            copies=copies,
+        )
         if copies
-        else "server software and logs need room",
-        fix="free some space, use a larger disk, or lower maxmemory",
+        else tr("server software and logs need room"),
+        fix=tr("free some space, use a larger disk, or lower maxmemory"),
     )
 
 
@@ -206,7 +238,12 @@ class Skew(Value):
     uncertainty: float
 
     def __str__(self) -> str:
-        return f"its clock is {self.difference:.1f} s ahead of {self.slow} (+/- {self.uncertainty:.1f} s)"
+        return tr(
+            "its clock is {difference:.1f} s ahead of {slow} (+/- {uncertainty:.1f} s)",
+            difference=self.difference,
+            slow=self.slow,
+            uncertainty=self.uncertainty,
+        )
 
 
 def clock_skew(facts: Mapping[str, HostFacts]) -> Skew | None:
@@ -227,9 +264,15 @@ def clock_skew(facts: Mapping[str, HostFacts]) -> Skew | None:
 def _check_kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports bad kernel settings that ``apply`` cannot change: without root, without systemd, or in a container."""
     reasons = {
-        "vm.overcommit_memory": "a fork fails when half the memory is in use, so snapshots and full synchronisations fail",
-        "net.core.somaxconn": "connections are refused when many clients connect at once, such as after a failover",
-        "transparent_hugepage": "every write during a snapshot copies 2 MiB, which causes pauses and can use up the memory",
+        "vm.overcommit_memory": tr(
+            "a fork fails when half the memory is in use, so snapshots and full synchronisations fail"
+        ),
+        "net.core.somaxconn": tr(
+            "connections are refused when many clients connect at once, such as after a failover"
+        ),
+        "transparent_hugepage": tr(
+            "every write during a snapshot copies 2 MiB, which causes pauses and can use up the memory"
+        ),
     }
     for name, value, wanted in kernel_deviations(facts):
         if facts.root and facts.systemd and f"{name}:read-only" not in facts.kernel:
@@ -238,9 +281,12 @@ def _check_kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
             rule="preflight-kernel",
             severity="warning",
             subject=host,
-            evidence=f"{name} is {value}, and Redkeep cannot change it",
+            evidence=tr("{name} is {value}, and Redkeep cannot change it", name=name, value=value),
             why=reasons[name],
-            fix=f"set it to {wanted} as root on the host (for a container: on the machine that runs it)",
+            fix=tr(
+                "set it to {wanted} as root on the host (for a container: on the machine that runs it)",
+                wanted=wanted,
+            ),
         )
 
 
@@ -249,15 +295,17 @@ def _check_old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
     if not too_old:
         return
     versions = {name: facts.versions[name][: 1 if name == "systemd" else 2] for name in too_old}
+    programs = all_of(f"{name} {'.'.join(map(str, versions[name]))}" for name in too_old)
     yield Finding(
         rule="preflight-old-system",
         severity="error",
         subject=host,
-        evidence=f"{host} is too old: it has "
-        + " and ".join(f"{name} {'.'.join(map(str, versions[name]))}" for name in too_old),
-        why="Redkeep needs systemd 219 and bash 4.2 or later. Otherwise, a primary that crashed would start again with "
-        "old data, and its replicas would lose newer writes",
-        fix="use a newer system: Debian 11, Ubuntu 20.04, RHEL 8 (Rocky, Alma), or later",
+        evidence=tr("{host} is too old: it has {programs}", host=host, programs=programs),
+        why=tr(
+            "Redkeep needs systemd 219 and bash 4.2 or later. Otherwise, a primary that crashed would start again with "
+            "old data, and its replicas would lose newer writes"
+        ),
+        fix=tr("use a newer system: Debian 11, Ubuntu 20.04, RHEL 8 (Rocky, Alma), or later"),
     )
 
 
@@ -271,10 +319,12 @@ def _check_weaker_sandbox(facts: Mapping[str, HostFacts]) -> Iterator[Finding]:
             rule="preflight-weaker-sandbox",
             severity="warning",
             subject=listed(old),
-            evidence=f"systemd {versions[old[0]]} gives the servers a weaker sandbox",
-            why="an intruder in a server can use all system calls, and write wherever the servers' user may. "
-            "Failover and backups work as on newer systems",
-            fix="when you can, replace such hosts with newer systems, one at a time",
+            evidence=tr("systemd {version} gives the servers a weaker sandbox", version=versions[old[0]]),
+            why=tr(
+                "an intruder in a server can use all system calls, and write wherever the servers' user may. "
+                "Failover and backups work as on newer systems"
+            ),
+            fix=tr("when you can, replace such hosts with newer systems, one at a time"),
         )
 
 
@@ -282,16 +332,21 @@ def _check_bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]
     """Reports a host whose architecture or C library cannot run the bundled server."""
     if spec.engine.source != "bundled":
         return
-    fix = "set engine: {source: package} (or tarball) to run a server built for that system"
+    fix = tr("set engine: {source: package} (or tarball) to run a server built for that system")
     if facts.architecture != _ARCHITECTURE:
-        evidence = f"{host} is {facts.architecture}, and the bundled server is built for {_ARCHITECTURE}"
-        why = "a binary for one architecture does not start on another"
+        evidence = tr(
+            "{host} is {architecture}, and the bundled server is built for {built_for}",
+            host=host,
+            architecture=facts.architecture,
+            built_for=_ARCHITECTURE,
+        )
+        why = tr("a binary for one architecture does not start on another")
         yield Finding("preflight-architecture", "error", host, evidence, why, fix)
     version = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
     if not version or (int(version[1]), int(version[2])) < MIN_GLIBC:
-        evidence = f"the C library of {host} is {facts.libc or 'not known'}"
+        evidence = tr("the C library of {host} is {libc}", host=host, libc=facts.libc or tr("not known"))
         yield Finding(
-            "preflight-libc", "error", host, evidence, "the bundled server needs glibc 2.17 or later", fix
+            "preflight-libc", "error", host, evidence, tr("the bundled server needs glibc 2.17 or later"), fix
         )
 
 

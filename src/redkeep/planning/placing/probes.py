@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Literal
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Outcome
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import Finding, listed
@@ -98,8 +99,15 @@ def blocked_paths(
 
     def with_firewall(finding: Finding, host: str) -> Finding:
         kind = (firewalls or {}).get(host)
-        which = f"its {kind} rules allow it" if kind else "no firewall or panel on the host blocks it"
-        return replace(finding, fix=f"{finding.fix}. Also check on {host} that {which}")
+        which = (
+            tr("its {kind} rules allow it", kind=kind)
+            if kind
+            else tr("no firewall or panel on the host blocks it")
+        )
+        return replace(
+            finding,
+            fix=tr("{fix}. Also check on {host} that {which}", fix=finding.fix, host=host, which=which),
+        )
 
     working_routes = {(p.source, p.target, p.address) for p in probes if p.passed}
     unrouted: dict[str, list[Probe]] = defaultdict(list)
@@ -131,12 +139,22 @@ def _no_route_finding(probes: list[Probe]) -> Finding:
         rule="preflight-private-route",
         severity="error",
         subject=target,
-        evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
-        f"{_describe_outcome(probes[0])}",
-        why="hosts in the same network connect through private addresses, and this host's address is unreachable",
-        fix=f"if {target} is in a different network, give it a different value for the key `network`, "
-        "and set the key `public`. Otherwise let its security group accept these ports from the hosts in "
-        "its network",
+        evidence=tr(
+            "{sources} cannot reach {address}, ports {ports}: {outcome}",
+            sources=listed(p.source for p in probes),
+            address=address,
+            ports=", ".join(map(str, ports)),
+            outcome=_describe_outcome(probes[0]),
+        ),
+        why=tr(
+            "hosts in the same network connect through private addresses, and this host's address is unreachable"
+        ),
+        fix=tr(
+            "if {target} is in a different network, give it a different value for the key `network`, "
+            "and set the key `public`. Otherwise let its security group accept these ports from the hosts in "
+            "its network",
+            target=target,
+        ),
     )
 
 
@@ -149,18 +167,24 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
         for a in address_plan.source_addresses(source, first.target)
     ]
     reasons = {
-        "bus": "without the bus port (port + 10000) the nodes never become one Cluster",
-        "sentinel": "Sentinels that cannot reach each other never agree on a failover",
+        "bus": tr("without the bus port (port + 10000) the nodes never become one Cluster"),
+        "sentinel": tr("Sentinels that cannot reach each other never agree on a failover"),
     }
     more = len(sources) - _MAX_NAMED
-    rest = f", and {more} more hosts (see the plan)" if more > 0 else ""
+    rest = tr(", and {more} more hosts (see the plan)", more=more) if more > 0 else ""
     return Finding(
         rule="preflight-port-closed",
         severity="error",
         subject=f"{first.target}:{first.port}",
-        evidence=f"{listed(sources)} cannot reach {first.address} port {first.port} ({first.purpose}): "
-        f"{_describe_outcome(first)}",
-        why=reasons.get(first.purpose, "servers replicate from each other through this port"),
+        evidence=tr(
+            "{sources} cannot reach {address} port {port} ({purpose}): {outcome}",
+            sources=listed(sources),
+            address=first.address,
+            port=first.port,
+            purpose=tr(first.purpose),
+            outcome=_describe_outcome(first),
+        ),
+        why=reasons.get(first.purpose, tr("servers replicate from each other through this port")),
         fix=_security_group_fix(first.target, first.port, source_cidrs) + rest,
     )
 
@@ -168,25 +192,37 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
 def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
     """If ``allow_from`` is set, this is only a warning: the list might exclude the operator's computer on purpose."""
     first = probes[0]
-    why = "applications are outside the hosts' network, and the servers announce this address to them"
+    why = tr("applications are outside the hosts' network, and the servers announce this address to them")
     return Finding(
         rule="preflight-client-closed",
         severity="warning" if spec.allow_from else "error",
         subject=f"{first.target}:{first.port}",
-        evidence=f"this machine cannot reach {first.address} port {first.port}: {_describe_outcome(first)}",
-        why=f"{why}. This matters only if allow_from includes this machine" if spec.allow_from else why,
+        evidence=tr(
+            "this machine cannot reach {address} port {port}: {outcome}",
+            address=first.address,
+            port=first.port,
+            outcome=_describe_outcome(first),
+        ),
+        why=tr("{why}. This matters only if allow_from includes this machine", why=why)
+        if spec.allow_from
+        else why,
         fix=_security_group_fix(
             first.target,
             first.port,
-            spec.allow_from or ("the public addresses of this machine and of your applications",),
+            spec.allow_from or (tr("the public addresses of this machine and of your applications"),),
         ),
     )
 
 
 def _security_group_fix(target: str, port: int, sources: Collection[str]) -> str:
     addresses = ", ".join(dict.fromkeys(sources))
-    return f"add to the security group of {target}: inbound, TCP, port {port}, source {addresses}"
+    return tr(
+        "add to the security group of {target}: inbound, TCP, port {port}, source {addresses}",
+        target=target,
+        port=port,
+        addresses=addresses,
+    )
 
 
 def _describe_outcome(probe: Probe) -> str:
-    return f"{probe.outcome} ({probe.detail})" if probe.detail else probe.outcome
+    return tr(probe.outcome) + (f" ({probe.detail})" if probe.detail else "")

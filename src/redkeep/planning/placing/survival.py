@@ -11,7 +11,9 @@ from collections.abc import Mapping
 from itertools import combinations
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr, trn
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.finding import either
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority
@@ -40,14 +42,20 @@ def failure_outcomes(
     """
     model = _LossModel(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
-    outcomes = [model.outcome(f"host {host}", (host,)) for host in hosts]
+    outcomes = [model.outcome(tr("host {host}", host=host), (host,)) for host in hosts]
     zones = sorted({host.zone for host in spec.hosts if host.zone})
     clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone})
-    for kind, names in (("zone", zones), ("cloud", clouds if 1 < len(clouds) < len(zones) else [])):
+    for loss, names in (
+        (tr("zone {name}"), zones),
+        (tr("cloud {name}"), clouds if 1 < len(clouds) < len(zones) else []),
+    ):
         for name in names:
             members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
-            outcomes.append(model.outcome(f"{kind} {name}", members))
-    pairs = [model.outcome(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
+            outcomes.append(model.outcome(loss.format(name=name), members))
+    pairs = [
+        model.outcome(tr("hosts {first} + {second}", first=a, second=b), (a, b))
+        for a, b in combinations(hosts, 2)
+    ]
     return (*outcomes, *(pairs if len(hosts) <= _MAX_HOSTS_TO_LIST_PAIRS else _summarize(pairs)))
 
 
@@ -56,7 +64,7 @@ def after_loss(
 ) -> Survival:
     """Returns the outcome of losing these hosts together."""
     names = " + ".join(hosts)
-    loss = f"hosts {names}" if len(hosts) > 1 else f"host {names}"
+    loss = tr("hosts {names}", names=names) if len(hosts) > 1 else tr("host {names}", names=names)
     return _LossModel(spec, placement, roles).outcome(loss, hosts)
 
 
@@ -68,11 +76,15 @@ def _summarize(pairs: list[Survival]) -> list[Survival]:
     summary = []
     for (writes, data), members in sorted(groups.items(), reverse=True):
         loss = (
-            "any two hosts"
+            tr("any two hosts")
             if len(members) == len(pairs)
-            else f"two hosts, {len(members)} of {len(pairs)} pairs"
+            else tr("two hosts, {count} of {total} pairs", count=len(members), total=len(pairs))
         )
-        summary.append(Survival(loss, writes, data, f"for example {members[0].loss}: {members[0].why}"))
+        summary.append(
+            Survival(
+                loss, writes, data, tr("for example {loss}: {why}", loss=members[0].loss, why=members[0].why)
+            )
+        )
     return summary
 
 
@@ -101,7 +113,7 @@ class _LossModel:
     def outcome(self, loss: str, hosts: tuple[str, ...]) -> Survival:
         lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
         if not lost_nodes and all(s.has_primary for s in self.initial.values()):
-            return Survival(loss, True, True, "nothing of this deployment runs there")
+            return Survival(loss, True, True, tr("nothing of this deployment runs there"))
         affected = {
             n.shard: self._shard_after_loss(self.shards[n.shard], hosts)
             for n in lost_nodes
@@ -109,7 +121,11 @@ class _LossModel:
         }
         shards = (self.initial | affected).values()
         if offline := [s for s in shards if not s.has_primary and not s.replicas]:
-            why = f"no copy of {self._shards_text(offline)} is left until {' or '.join(offline[0].hosts)} is back"
+            why = tr(
+                "no copy of {data} is left until {hosts} is back",
+                data=self._shards_text(offline),
+                hosts=either(offline[0].hosts),
+            )
             return Survival(loss, False, False, why)
 
         if self.mode == "sentinel":
@@ -117,30 +133,54 @@ class _LossModel:
         else:
             voters_left = sum(s.has_primary for s in shards)
         has_majority = self.mode == "standalone" or voters_left >= majority(self.voter_count)
-        until_back = f"until {' or '.join(hosts)} is back"
+        until_back = tr("until {hosts} is back", hosts=either(hosts))
         need_failover = [s for s in shards if not s.has_primary]
         if not need_failover:
             why = (
-                "every shard keeps its primary"
+                tr("every shard keeps its primary")
                 if self.mode == "cluster"
-                else "the deployment keeps its primary"
+                else tr("the deployment keeps its primary")
             )
             if not has_majority:
-                why += f"; too few Sentinels are left to promote a replica {until_back}"
+                why += tr(
+                    "; too few Sentinels are left to promote a replica {until_back}", until_back=until_back
+                )
             return Survival(loss, True, True, why)
 
         replicas = need_failover[0].replicas
         if self.mode == "standalone":
-            why = f"standalone has no automatic failover: {replicas[0]} has the data, no writes {until_back}"
+            why = tr(
+                "standalone has no automatic failover: {replica} has the data, no writes {until_back}",
+                replica=replicas[0],
+                until_back=until_back,
+            )
             return Survival(loss, False, True, why)
-        subject = self._shards_text(need_failover) if self.mode == "cluster" else "the primary"
-        voters = "Sentinels" if self.mode == "sentinel" else "primaries"
-        votes = f"{voters_left} of {self.voter_count} {voters} are left"
+        subject = self._shards_text(need_failover) if self.mode == "cluster" else tr("the primary")
+        template = (
+            tr("{count} of {total} Sentinels are left")
+            if self.mode == "sentinel"
+            else tr("{count} of {total} primaries are left")
+        )
+        votes = template.format(count=voters_left, total=self.voter_count)
         if not has_majority:
-            why = f"{subject} cannot fail over: {votes}, {majority(self.voter_count)} must agree; no writes {until_back}"
+            why = tr(
+                "{subject} cannot fail over: {votes}, {needed} must agree; no writes {until_back}",
+                subject=subject,
+                votes=votes,
+                needed=majority(self.voter_count),
+                until_back=until_back,
+            )
             return Survival(loss, False, True, why)
-        to_replicas = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
-        return Survival(loss, True, True, f"failover of {subject}{to_replicas}: {votes} to vote")
+        if len(need_failover) == 1:
+            why = tr(
+                "failover of {subject} to {replicas}: {votes} to vote",
+                subject=subject,
+                replicas=either(replicas[:2]),
+                votes=votes,
+            )
+        else:
+            why = tr("failover of {subject}: {votes} to vote", subject=subject, votes=votes)
+        return Survival(loss, True, True, why)
 
     def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardRemains:
         alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
@@ -150,9 +190,13 @@ class _LossModel:
 
     def _shards_text(self, shards: list[_ShardRemains]) -> str:
         if self.mode != "cluster":
-            return "the data"
+            return tr("the data")
         numbers = ", ".join(str(s.number + 1) for s in shards[:4]) + (", ..." if len(shards) > 4 else "")
-        return f"shard {numbers}" if len(shards) == 1 else f"shards {numbers}"
+        return (
+            tr("shard {numbers}", numbers=numbers)
+            if len(shards) == 1
+            else tr("shards {numbers}", numbers=numbers)
+        )
 
 
 def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
@@ -163,7 +207,7 @@ def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
     if spec.accept_risk or spec.is_local:
         return None
     if error := _risk(spec, placement):
-        error.next += ", or write accept_risk: true if such an outage is acceptable"
+        error.next += tr(", or write accept_risk: true if such an outage is acceptable")
     return error
 
 
@@ -175,12 +219,17 @@ def shared_host_note(spec: Spec, placement: Placement, roles: Mapping[str, Role]
     fatal = [s for s in (after_loss(spec, placement, (host,), roles) for host in hosts) if not s.writes]
     if not fatal:
         return ""
-    survives = "" if spec.mode == "standalone" else "survives the crash of one server process, but "
-    lost = " or ".join(s.loss for s in fatal)
-    effect = "writes stop" if all(s.data for s in fatal) else "writes stop, and no other host has the data"
-    return (
-        f"this deployment {survives}does not survive the loss of {lost}: {effect}. To spread it, add hosts to the "
-        "deployment file, then: redkeep apply"
+    survives = "" if spec.mode == "standalone" else tr("survives the crash of one server process, but ")
+    lost = either(s.loss for s in fatal)
+    effect = (
+        tr("writes stop") if all(s.data for s in fatal) else tr("writes stop, and no other host has the data")
+    )
+    return tr(
+        "this deployment {survives}does not survive the loss of {lost}: {effect}. To spread it, add hosts to the "
+        "deployment file, then: redkeep apply",
+        survives=survives,
+        lost=lost,
+        effect=effect,
     )
 
 
@@ -192,8 +241,13 @@ def _risk(spec: Spec, placement: Placement) -> RefusedError | None:
 def _cluster_risk(placement: Placement) -> RefusedError | None:
     hosts = sorted({n.host for n in placement.servers})
     if len(hosts) < 3:
-        what = f"a Cluster on {_count(len(hosts), 'host')}: when one is lost, too few primaries may be left to vote"
-        return RefusedError(what, where=f"hosts: {', '.join(hosts)}", next="add hosts until there are three")
+        what = tr(
+            "a Cluster on {hosts}: when one is lost, too few primaries may be left to vote",
+            hosts=_hosts(len(hosts)),
+        )
+        return RefusedError(
+            what, where=f"hosts: {', '.join(hosts)}", next=tr("add hosts until there are three")
+        )
     shards = placement.shards
     if all(len(shard) == 1 for shard in shards):
         return None  # without replicas there is nothing to vote for
@@ -202,22 +256,36 @@ def _cluster_risk(placement: Placement) -> RefusedError | None:
     total, left = len(shards), len(shards) - on_host
     if left >= majority(total):
         return None
-    what = f"without {host} the Cluster cannot vote: {left} of {total} primaries are left, {majority(total)} must agree"
-    where = f"host {host}: {on_host} {'primary' if on_host == 1 else 'primaries'}"
-    return RefusedError(what, where=where, next="add a host, or set shards to an odd number")
+    what = tr(
+        "without {host} the Cluster cannot vote: {left} of {total} primaries are left, {needed} must agree",
+        host=host,
+        left=left,
+        total=total,
+        needed=majority(total),
+    )
+    where = trn("host {host}: {count} primary", "host {host}: {count} primaries", on_host, host=host)
+    return RefusedError(what, where=where, next=tr("add a host, or set shards to an odd number"))
 
 
 def _sentinel_risk(placement: Placement) -> RefusedError | None:
     sentinels = placement.sentinels
     per_host = Counter(n.host for n in sentinels)
-    where = f"Sentinels on: {', '.join(sorted(per_host))}"
+    where = tr("Sentinels on: {hosts}", hosts=", ".join(sorted(per_host)))
     if len(sentinels) < 3:
-        what = f"{_count(len(sentinels), 'Sentinel')}: when a host is lost, no majority may be left to promote a replica"
-        return RefusedError(what, where=where, next="write sentinels: 3, and list at least three hosts")
+        what = trn(
+            "{count} Sentinel: when a host is lost, no majority may be left to promote a replica",
+            "{count} Sentinels: when a host is lost, no majority may be left to promote a replica",
+            len(sentinels),
+        )
+        return RefusedError(what, where=where, next=tr("write sentinels: 3, and list at least three hosts"))
     if len(per_host) < 3 or len(sentinels) - max(per_host.values()) < majority(len(sentinels)):
-        hosts = _count(len(per_host), "host")
-        what = f"{len(sentinels)} Sentinels on {hosts}: when one is lost, too few may be left to agree"
-        return RefusedError(what, where=where, next="add hosts, so that each Sentinel has its own host")
+        hosts = _hosts(len(per_host))
+        what = tr(
+            "{count} Sentinels on {hosts}: when one is lost, too few may be left to agree",
+            count=len(sentinels),
+            hosts=hosts,
+        )
+        return RefusedError(what, where=where, next=tr("add hosts, so that each Sentinel has its own host"))
     return None
 
 
@@ -225,11 +293,14 @@ def _one_host_risk(placement: Placement) -> RefusedError | None:
     for shard in placement.shards:
         hosts = {n.host for n in shard}
         if len(shard) > 1 and len(hosts) == 1:
-            what = f"a primary and all its replicas are on one host: {', '.join(n.name for n in shard)}"
-            hint = "add a host: redkeep apply then moves a replica to it"
-            return RefusedError(what, where=f"host {shard[0].host}", next=hint)
+            what = tr(
+                "a primary and all its replicas are on one host: {nodes}",
+                nodes=", ".join(n.name for n in shard),
+            )
+            hint = tr("add a host: redkeep apply then moves a replica to it")
+            return RefusedError(what, where=tr("host {host}", host=shard[0].host), next=hint)
     return None
 
 
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
+def _hosts(count: int) -> str:
+    return trn("{count} host", "{count} hosts", count)

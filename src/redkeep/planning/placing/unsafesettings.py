@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.endoflife import exposed_flaws
 from redkeep.model.engine import Engine
@@ -24,10 +25,19 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
         for other, newer in engines.items():
             if not engine.loads_from(newer):
                 return RefusedError(
-                    f"{engine} cannot load the data of {newer}: after a failover to {other}, {host} could not rejoin",
+                    tr(
+                        "{engine} cannot load the data of {newer}: after a failover to {other}, {host} could not rejoin",
+                        engine=engine,
+                        newer=newer,
+                        other=other,
+                        host=host,
+                    ),
                     where=f"hosts: {host} ({engine}), {other} ({newer})",
-                    next=f"use one version on all hosts, for example engine: {{flavor: {newer.flavor}, source: bundled}}; "
-                    "or write accept_risk: true",
+                    next=tr(
+                        "use one version on all hosts, for example engine: {{flavor: {flavor}, source: bundled}}; "
+                        "or write accept_risk: true",
+                        flavor=newer.flavor,
+                    ),
                 )
     return None
 
@@ -43,14 +53,17 @@ def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError
         if flaw.pre_auth:
             fixed = flaw.fixed_in(engine)
             build = (
-                f"write engine: {{flavor: {engine.flavor}, version: {fixed}}}"
+                tr("write engine: {{flavor: {flavor}, version: {fixed}}}", flavor=engine.flavor, fixed=fixed)
                 if fixed
-                else "write a newer version"
+                else tr("write a newer version")
             )
             return RefusedError(
                 f"{engine}: {flaw.what} ({flaw.id})",
                 where=f"engine: source: {source}",
-                next=f"{build}, which Redkeep builds from source; or use flavor: valkey, or source: package",
+                next=tr(
+                    "{build}, which Redkeep builds from source; or use flavor: valkey, or source: package",
+                    build=build,
+                ),
             )
     return None
 
@@ -71,18 +84,25 @@ def check_firewall(
         open_bus = spec.mode == "cluster" and not tls and _is_exposed(address_plan, name)
         if set(address_plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or open_bus):
             continue
-        what = "allow_from" if spec.allow_from else "the Cluster bus, which has no password,"
+        what = "allow_from" if spec.allow_from else tr("the Cluster bus, which has no password,")
         if not host.systemd:
             raise RefusedError(
-                f"{what} needs a firewall on this machine, which requires root and systemd",
-                where=f"host {name}",
-                next="run it as root on a machine with systemd, or remove the keys `private` and `public` from the file",
+                tr("{what} needs a firewall on this machine, which requires root and systemd", what=what),
+                where=tr("host {host}", host=name),
+                next=tr(
+                    "run it as root on a machine with systemd, or remove the keys `private` and `public` from the file"
+                ),
             )
         if not {"nft", "iptables"} & host_facts.tools:
             raise RefusedError(
-                f"{what} needs a firewall on the host, but nft does not work there, nor does iptables",
-                where=f"host {name}",
-                next="install nftables (apt-get install nftables) and test it (nft list tables), or use an engine with TLS",
+                tr(
+                    "{what} needs a firewall on the host, but nft does not work there, nor does iptables",
+                    what=what,
+                ),
+                where=tr("host {host}", host=name),
+                next=tr(
+                    "install nftables (apt-get install nftables) and test it (nft list tables), or use an engine with TLS"
+                ),
             )
 
 
@@ -105,8 +125,10 @@ def check_passwordless(spec: Spec, address_plan: AddressPlan) -> None:
     }
     if exposed:
         raise RefusedError(
-            "auth: none is for private addresses only, but servers would answer on public ones",
+            tr("auth: none is for private addresses only, but servers would answer on public ones"),
             where=", ".join(f"{host} ({address})" for host, address in list(exposed.items())[:4]),
-            next="write auth: password. Or, if private addresses are routed between all hosts, give all of them "
-            "the same value for the key `network`",
+            next=tr(
+                "write auth: password. Or, if private addresses are routed between all hosts, give all of them "
+                "the same value for the key `network`"
+            ),
         )
