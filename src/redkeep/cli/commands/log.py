@@ -142,7 +142,7 @@ def _text(result: Timeline, hours: float, last: int) -> str:
         lines = [
             [
                 f"{event.time.astimezone():%H:%M:%S}",
-                listed(sorted(nodes), 3) + ": " + recognized(clean(event.text)),
+                _event_text(event, nodes),
             ]
             for event, nodes in group
         ]
@@ -156,6 +156,11 @@ def _text(result: Timeline, hours: float, last: int) -> str:
     if result.missing:
         parts.append(tr("Logs that could not be read:\n") + bullets(result.missing))
     return joined("\n", parts)
+
+
+def _event_text(event: LogEvent, subjects: list[str]) -> str:
+    names = tr("deployment") if subjects == ["deployment"] else listed(sorted(subjects), 3)
+    return names + ": " + recognized(clean(event.text))
 
 
 def _steps_text(entries: Sequence[dict[str, Any]]) -> str:
