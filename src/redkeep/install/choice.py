@@ -125,7 +125,7 @@ def candidates(wanted: EngineRequest, flavor: Flavor | None) -> Iterator[EngineR
     flavors: tuple[Flavor, ...] = (flavor,) if flavor else ("valkey", "redis")
     if not wanted.sha256:
         yield from (replace(wanted, flavor=f, source="package") for f in reversed(flavors))
-        yield from (replace(wanted, flavor=f, source=tr("bundled")) for f in flavors)
+        yield from (replace(wanted, flavor=f, source="bundled") for f in flavors)
     yield replace(wanted, flavor=flavors[0], source="tarball")
 
 
@@ -184,7 +184,7 @@ def _objection(situation: Situation, option: Option) -> str:
 
 async def line_without_packages(situation: Situation, flavor: Flavor) -> str:
     """Returns a line for the deployment file that gives all hosts one version, whatever their distributions offer."""
-    option = await examine(situation, EngineRequest(flavor, tr("bundled")), {})
+    option = await examine(situation, EngineRequest(flavor, "bundled"), {})
     if not _objection(situation, option) and not any(flaw.pre_auth for flaw in option.flaws):
         return f"engine: {{flavor: {flavor}, source: bundled}}"
     newest = max(releases.known(flavor))
