@@ -330,8 +330,8 @@ def _before_cutover_text(result: MigrationResult, into_option: str, *, cluster: 
             behind=behind,
         )
     return tr(
-        "{summary}\nPrepare your applications:  redkeep url --reveal{file_option}\nThen cut over: "
-        "             redkeep migrate --cut-over{into_option}",
+        "{summary}\nPrepare your applications:  redkeep url --reveal{file_option}\n"
+        "Then cut over:              redkeep migrate --cut-over{into_option}",
         summary=summary,
         file_option=into_option.replace("--into", "--file"),
         into_option=into_option,
