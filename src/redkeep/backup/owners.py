@@ -120,7 +120,9 @@ class Stored(Value):
         return any(not self.backups or any(end for end, _ in chain.pieces) for chain in self.chains)
 
     def __str__(self) -> str:
-        return tr("owner {owner}", owner=self.id) + (f" ({listed(self.hosts, 3)})" if self.hosts else "")
+        if not self.hosts:
+            return tr("owner {owner}", owner=self.id)
+        return tr("owner {owner} ({hosts})", owner=self.id, hosts=listed(self.hosts, 3))
 
 
 class Period(Value):

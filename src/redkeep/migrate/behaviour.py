@@ -12,7 +12,7 @@ from typing import Any, get_args
 
 from redkeep.errors import RefusedError, UsageError
 from redkeep.keys.primaries import Primary
-from redkeep.messages import tr
+from redkeep.messages import tr, tr_in
 from redkeep.migrate.checks import missing_modules
 from redkeep.migrate.compatibility import used_commands
 from redkeep.migrate.migration import Sides
@@ -83,7 +83,7 @@ class Change(Value):
 
     @property
     def text(self) -> str:
-        old, new = (value or tr("none") for value in (self.old, self.new))
+        old, new = (value or tr_in("setting", "none") for value in (self.old, self.new))
         return tr(
             "{name}: {old} on the old server, {new} here ({effect})",
             name=self.name,

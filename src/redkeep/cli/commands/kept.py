@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
 
 from redkeep.cli import keptreport
+from redkeep.cli.commandline import Group
 from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import CommandLineError, show
@@ -16,7 +16,7 @@ from redkeep.cli.running import INCOMPLETE, run
 from redkeep.messages import tr
 
 
-class _ListByDefault(TyperGroup):
+class _ListByDefault(Group):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
             args = ["list", *args]

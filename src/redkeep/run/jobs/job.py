@@ -17,7 +17,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.install import runtime
-from redkeep.messages import joined, tr
+from redkeep.messages import joined, tr, tr_in
 from redkeep.messages.recognition import recognized
 from redkeep.model.events import Emit, Event, Note, Progress
 from redkeep.model.files import RemoteFile
@@ -220,6 +220,7 @@ def _event(record: dict[str, Any]) -> Event | None:
         return Note(recognized(str(record["note"])))
     if record.get("progress"):
         what, done, total, unit = record["progress"]
-        label, *units = (tr(recognized(text)) for text in (str(what), *str(unit).split("  ")))
-        return Progress(label, float(done), float(total), joined("  ", units))
+        name, *remarks = str(unit).split("  ")
+        unit = joined("  ", [tr_in("unit", name), *map(recognized, remarks)])
+        return Progress(tr(recognized(str(what))), float(done), float(total), unit)
     return None
