@@ -98,7 +98,10 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
             tr("Problems (apply refuses until the errors are solved)") if planned.blocked else tr("Warnings")
         )
         lines = [
-            (tr(f.severity) + ": " if planned.blocked else "") + f.subject + ": " + f.evidence + ". " + f.fix
+            (tr(f.severity) + ": " if planned.blocked else "")
+            + joined(": ", (f.subject, f.evidence))
+            + ". "
+            + f.fix
             for f in planned.problems
         ]
         parts.append("\n" + title + ":\n" + bullets(lines))
