@@ -8,6 +8,8 @@ from typing import Any
 
 from redkeep.cli import keysreport
 from redkeep.cli.htmlreport import page
+from redkeep.messages import joined, tr, tr_in, trn
+from redkeep.messages.translation import translated
 from redkeep.model.memoryuse import Growth, KeysReport, MemoryUse
 from redkeep.model.sizes import human
 
@@ -25,30 +27,35 @@ def report_page(report: KeysReport) -> str:
     colors = {pattern.pattern: _COLORS[i % len(_COLORS)] for i, pattern in enumerate(use.patterns)}
     tables = []
     if growth:
-        tables.append(_table("Changes", keysreport.GROWTH_COLUMNS, keysreport.growth_rows(growth, 50)))
-    estimate = "" if use.exact else " (estimate)"
+        tables.append(
+            _table(tr_in("column", "Changes"), keysreport.GROWTH_COLUMNS, keysreport.growth_rows(growth, 50))
+        )
     tables += [
         _table(
-            f"Patterns{estimate}",
+            keysreport.patterns_title(use),
             keysreport.PATTERN_COLUMNS,
             [keysreport.pattern_row(p, use) for p in use.patterns],
         ),
-        _table("Largest keys", keysreport.KEY_COLUMNS, [keysreport.key_row(key, use) for key in use.largest]),
+        _table(
+            tr("Largest keys"), keysreport.KEY_COLUMNS, [keysreport.key_row(key, use) for key in use.largest]
+        ),
     ]
     parts = keysreport.process_parts(use.process) if use.process else []
     values = {
-        "headline": f"{keysreport.headline(use)} · {keysreport.local_minute(report.time)}",
+        "headline": keysreport.headline(use) + f" · {keysreport.local_minute(report.time)}",
         "process": keysreport.process_title(use.process) if use.process else "",
         "parts": [{"name": name, "size": human(size)} for name, size in parts if size],
         "tiles": list(_tiles(use, colors)),
         "growth": keysreport.growth_title(growth) if growth else "",
         "tables": [table for table in tables if table["rows"]],
-        "not_seen": list(use.not_seen),
-        "notes": keysreport.notes_of(report),
+        "not_seen": list(map(translated, use.not_seen)),
+        "not_seen_label": tr("Not seen:"),
+        "tiles_title": tr("Keys by pattern"),
+        "notes": list(map(translated, keysreport.notes_of(report))),
     }
     return page(
         "keys.html",
-        f"What fills the memory of {report.title}",
+        tr("What fills the memory of {target}", target=report.title),
         values | (_chart(growth, colors) if growth else {}),
     )
 
@@ -66,16 +73,16 @@ def _table(heading: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) 
 
 def _tiles(use: MemoryUse, colors: dict[str, str]) -> Iterator[dict[str, str]]:
     patterns = [p for p in use.patterns[:_TILES] if p.bytes > use.bytes / 2000]
-    sizes = [(p.bytes, p.pattern, f"{p.keys:,} key{'s' * (p.keys != 1)}") for p in patterns]
+    sizes = [(p.bytes, p.pattern, trn("{count:,} key", "{count:,} keys", p.keys)) for p in patterns]
     if rest := use.bytes - sum(p.bytes for p in patterns):
-        sizes.append((rest, f"{len(use.patterns) - len(patterns):,} smaller patterns", ""))
+        sizes.append((rest, tr("{count:,} smaller patterns", count=len(use.patterns) - len(patterns)), ""))
     sizes.sort(reverse=True)
     areas = [size / use.bytes * _ASPECT for size, _, _ in sizes]
     for (size, name, keys), (x, y, width, height) in zip(
         sizes, squarified(areas, (0, 0, _ASPECT, 1)), strict=True
     ):
         place = f"left:{x / _ASPECT:.3%};top:{y:.3%};width:{width / _ASPECT:.3%};height:{height:.3%}"
-        details = " · ".join(filter(None, (human(size), f"{size / use.bytes:.0%}", keys)))
+        details = joined(" · ", filter(None, (human(size), f"{size / use.bytes:.0%}", keys)))
         yield {
             "style": f"{place};background:{colors.get(name, '#6b6b70')}",
             "name": name,
@@ -133,4 +140,10 @@ def _chart(growth: Growth, tile_colors: dict[str, str]) -> dict[str, Any]:
         for pattern, color in zip(changed, colors, strict=True)
     ]
     first, last = map(keysreport.local_minute, (growth.times[0], growth.times[-1]))
-    return {"lines": lines, "highest": human(highest), "first": first, "last": last}
+    return {
+        "lines": lines,
+        "range": tr("0 to {highest}", highest=human(highest)),
+        "chart_label": tr("Size of each pattern over time"),
+        "first": first,
+        "last": last,
+    }

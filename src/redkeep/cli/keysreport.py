@@ -8,18 +8,35 @@ from datetime import datetime
 from rich.cells import cell_len, set_cell_size
 
 from redkeep.cli.output import WIDTH, bullets, clean, wrapped
+from redkeep.messages import tr, tr_in, trn
+from redkeep.messages.columns import left, right, width
+from redkeep.messages.translation import translated, translated_if_marked
 from redkeep.model.memoryuse import Growth, KeysReport, LargeKey, MemoryUse, Pattern, ProcessMemory
 from redkeep.model.sizes import human
 
 _PATTERNS, _LARGEST, _GROWN = 15, 10, 10
-PATTERN_COLUMNS = ("size", "share", "keys", "no expiry", "idle", "type", "pattern")
-KEY_COLUMNS = ("size", "type", "elements", "expires", "idle", "key")
-GROWTH_COLUMNS = ("change", "keys", "no expiry", "size", "pattern")
+_SIZE, _KEYS, _TYPE = tr_in("column", "size"), tr_in("column", "keys"), tr_in("column", "type")
+_NO_EXPIRY, _IDLE, _PATTERN = (
+    tr_in("column", "no expiry"),
+    tr_in("column", "idle"),
+    tr_in("column", "pattern"),
+)
+PATTERN_COLUMNS = (_SIZE, tr_in("column", "share"), _KEYS, _NO_EXPIRY, _IDLE, _TYPE, _PATTERN)
+KEY_COLUMNS = (
+    _SIZE,
+    _TYPE,
+    tr_in("column", "elements"),
+    tr_in("column", "expires"),
+    _IDLE,
+    tr_in("column", "key"),
+)
+GROWTH_COLUMNS = (tr_in("column", "change"), _KEYS, _NO_EXPIRY, _SIZE, _PATTERN)
 
 
 def report_text(report: KeysReport) -> str:
+    """The result is translated."""
     use = report.use
-    parts = [wrapped(f"{report.title}: {headline(use)}")]
+    parts = [wrapped(report.title + ": " + headline(use))]
     if report.growth:
         rows = growth_rows(report.growth, _GROWN)
         parts.append(
@@ -27,7 +44,7 @@ def report_text(report: KeysReport) -> str:
         )
     if use.process:
         lines = [
-            f"  {human(size):>10}  {name}"
+            f"  {human(size):>10}  {translated(name)}"
             for name, size in process_parts(use.process)
             if size or name == "keys"
         ]
@@ -35,67 +52,92 @@ def report_text(report: KeysReport) -> str:
     if use.patterns:
         shown, rest = use.patterns[:_PATTERNS], use.patterns[_PATTERNS:]
         table = _table(PATTERN_COLUMNS, [pattern_row(pattern, use) for pattern in shown])
-        more = f"\n  and {len(rest):,} more with {human(sum(p.bytes for p in rest))}; --json and --html have them"
-        parts.append(f"Patterns{'' if use.exact else ' (estimate)'}\n{table}{more * bool(rest)}")
+        more = tr(
+            "\n  and {count:,} more with {size}; --json and --html have them",
+            count=len(rest),
+            size=human(sum(p.bytes for p in rest)),
+        )
+        parts.append(f"{translated(patterns_title(use))}\n{table}{translated(more) * bool(rest)}")
     if use.largest:
         table = _table(KEY_COLUMNS, [key_row(key, use) for key in use.largest[:_LARGEST]])
-        parts.append(f"Largest keys{'' if use.exact else ' among those measured'}\n{table}")
+        title = tr("Largest keys") if use.exact else tr("Largest keys among those measured")
+        parts.append(f"{translated(title)}\n{table}")
     if use.not_seen:
-        parts.append(f"Not seen\n{bullets(use.not_seen)}")
+        parts.append(translated(tr("Not seen")) + f"\n{bullets(use.not_seen)}")
     if notes := notes_of(report):
         parts.append("\n".join(map(wrapped, notes)))
     return "\n\n".join(parts)
 
 
+def patterns_title(use: MemoryUse) -> str:
+    return tr("Patterns") if use.exact else tr("Patterns (estimate)")
+
+
 def headline(use: MemoryUse) -> str:
-    keys = f"{use.keys:,} key{'s' * (use.keys != 1)}"
+    keys = trn("{count:,} key", "{count:,} keys", use.keys)
     if not use.keys:
-        return "no keys"
+        return tr("no keys")
     if not use.bytes:
-        return f"{keys} of unknown size"
+        return tr("{keys} of unknown size", keys=keys)
     if not use.complete:
-        return f"{keys} with at least {human(use.bytes)}; not all keys could be read"
+        return tr("{keys} with at least {size}; not all keys could be read", keys=keys, size=human(use.bytes))
     if use.exact:
-        return f"{keys} with {human(use.bytes)}, all measured"
-    return f"{keys} with about {human(use.bytes)}, an estimate from {use.measured:,} of them"
+        return tr("{keys} with {size}, all measured", keys=keys, size=human(use.bytes))
+    return tr(
+        "{keys} with about {size}, an estimate from {measured:,} of them",
+        keys=keys,
+        size=human(use.bytes),
+        measured=use.measured,
+    )
 
 
 def notes_of(report: KeysReport) -> list[str]:
     use, notes = report.use, list(report.notes)
     if len(use.databases) > 1:
         counts = ", ".join(f"db{number}: {keys:,}" for number, keys in sorted(use.databases.items())[:16])
-        notes.insert(0, f"Keys by database: {counts}{', ...' * (len(use.databases) > 16)}.")
+        notes.insert(
+            0,
+            tr("Keys by database: {counts}{more}.", counts=counts, more=", ..." * (len(use.databases) > 16)),
+        )
     if use.process and use.exact and use.bytes > use.process.used:
         notes.append(
-            "MEMORY USAGE reports more than the server uses. Before Redis 7.0, it overrates streams."
+            tr("MEMORY USAGE reports more than the server uses. Before Redis 7.0, it overrates streams.")
         )
     if use.unexplained:
         notes.append(
-            f"The sample does not explain {human(use.unexplained)}. A few large keys might hold that memory."
+            tr(
+                "The sample does not explain {unexplained}. A few large keys might hold that memory.",
+                unexplained=human(use.unexplained),
+            )
         )
     if 0 < use.measured < use.keys and use.bytes and use.complete and not use.exact:
-        notes.append("To measure every key, add --all.")
+        notes.append(tr("To measure every key, add --all."))
     return notes
 
 
 def process_title(process: ProcessMemory) -> str:
     limit = (
-        f"{process.used / process.limit:.0%} of maxmemory {human(process.limit)}"
+        tr("{share:.0%} of maxmemory {limit}", share=process.used / process.limit, limit=human(process.limit))
         if process.limit
-        else "no maxmemory"
+        else tr("no maxmemory")
     )
-    return f"Memory: {human(process.used)} used, {limit}; {human(process.resident)} resident"
+    return tr(
+        "Memory: {used} used, {limit}; {resident} resident",
+        used=human(process.used),
+        limit=limit,
+        resident=human(process.resident),
+    )
 
 
 def process_parts(process: ProcessMemory) -> list[tuple[str, int]]:
     """The largest part first."""
     parts = {
-        "keys": process.keys,
-        "buffers of clients": process.clients,
-        "scripts and functions": process.scripts,
-        "replication": process.replication,
-        "the server itself": process.other,
-        "fragmentation and program code": process.fragmentation,
+        tr_in("memory", "keys"): process.keys,
+        tr("buffers of clients"): process.clients,
+        tr("scripts and functions"): process.scripts,
+        tr("replication"): process.replication,
+        tr("the server itself"): process.other,
+        tr("fragmentation and program code"): process.fragmentation,
     }
     return sorted(parts.items(), key=lambda part: -part[1])
 
@@ -109,7 +151,7 @@ def pattern_row(pattern: Pattern, use: MemoryUse) -> tuple[str, ...]:
         "?" if forever is None else _percent(forever, pattern.keys),
         _short_time(pattern.idle_seconds),
         pattern.type,
-        {"": '""', "*": "* (IDs without a prefix)"}.get(pattern.pattern, pattern.pattern),
+        {"": '""', "*": tr("* (IDs without a prefix)")}.get(pattern.pattern, pattern.pattern),
     )
 
 
@@ -118,7 +160,7 @@ def key_row(key: LargeKey, use: MemoryUse) -> tuple[str, ...]:
         "~" * (not key.exact) + human(key.bytes),
         key.type,
         "" if key.elements is None else f"{key.elements:,}",
-        "never" if key.ttl_seconds == -1 else _short_time(key.ttl_seconds),
+        tr_in("column", "never") if key.ttl_seconds == -1 else _short_time(key.ttl_seconds),
         _short_time(key.idle_seconds),
         (f"db{key.database} " if set(use.databases) - {0} else "") + (key.key or '""'),
     )
@@ -127,7 +169,7 @@ def key_row(key: LargeKey, use: MemoryUse) -> tuple[str, ...]:
 def growth_title(growth: Growth) -> str:
     first, last = local_minute(growth.times[0]), local_minute(growth.times[-1])
     change = _signed(growth.series[-1] - growth.series[0])
-    return f"Growth from {first} to {last}: {change}"
+    return tr("Growth from {first} to {last}: {change}", first=first, last=last, change=change)
 
 
 def growth_rows(growth: Growth, limit: int) -> list[tuple[str, ...]]:
@@ -171,12 +213,13 @@ def _short_time(seconds: int | None) -> str:
 def _table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Leaves out empty columns. The last column is a name. A long one gets the next line, or loses its middle."""
     kept = [i for i in range(len(columns) - 1) if any(row[i] for row in rows)]
-    widths = {i: max(len(row[i]) for row in (columns, *rows)) for i in kept}
+    shown = [list(map(translated_if_marked, row)) for row in (columns, *rows)]
+    widths = {i: max(width(row[i]) for row in shown) for i in kept}
     lines = []
-    for row in (columns, *rows):
-        cells = (row[i].ljust(widths[i]) if columns[i] == "type" else row[i].rjust(widths[i]) for i in kept)
+    for row in shown:
+        cells = ((left if columns[i] == _TYPE else right)(row[i], widths[i]) for i in kept)
         start, name = clean("  " + "".join(f"{cell}  " for cell in cells)), row[-1]
-        if cell_len(name) <= (room := WIDTH - len(start)):
+        if cell_len(name) <= (room := WIDTH - width(start)):
             lines.append(start + name)
         elif cell_len(name) <= WIDTH - 6:  # a name is of use only if it can be copied
             lines += [start.rstrip(), name.rjust(WIDTH - cell_len(name) + len(name))]

@@ -14,6 +14,9 @@ from rich.cells import cell_len, set_cell_size
 
 from redkeep.cli.output import WIDTH, clean, wrapped
 from redkeep.errors import RedkeepError
+from redkeep.messages import joined, tr, tr_in
+from redkeep.messages.columns import right
+from redkeep.messages.translation import translated, translated_if_marked
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
@@ -21,31 +24,36 @@ if TYPE_CHECKING:
 
 #: The maximum number of rows of each table.
 _ROWS = 8
+_COMMANDS, _CLIENTS, _SERVERS = tr("COMMANDS"), tr("CLIENTS"), tr("SERVERS")
+_HOT_KEYS, _LARGE_KEYS = tr("HOT KEYS"), tr("LARGE KEYS IN USE")
 
 
 def top_text(report: TopReport, rows: int = _ROWS, *, advice: bool = True) -> str:
+    """The result is translated."""
     parts = [
-        wrapped(f"{report.target}, over {report.seconds:.1f} s", "", "  "),
+        wrapped(tr("{target}, over {seconds:.1f} s", target=report.target, seconds=report.seconds), "", "  "),
         wrapped(report.summary, "", "  "),
     ]
     for finding in report.findings[: max(1, rows // 2)]:
-        parts += ["", wrapped(f"{finding.rule}  {finding.subject}: {finding.evidence}", "! ", "  ")]
+        parts += ["", wrapped(f"{finding.rule}  " + finding.subject + ": " + finding.evidence, "! ", "  ")]
     if report.findings and advice:
-        parts.append("  For what to do, run redkeep check.")
+        parts.append(tr("  For what to do, run redkeep check."))
     for lines in (
         _commands(report, rows),
-        _keys("HOT KEYS", report.hot_keys, rows),
-        _keys("LARGE KEYS IN USE", report.large_keys, (rows + 1) // 2),
+        _keys(_HOT_KEYS, report.hot_keys, rows),
+        _keys(_LARGE_KEYS, report.large_keys, (rows + 1) // 2),
         _clients(report, rows),
         _servers(report.servers, rows * 2),
     ):
         parts += ["", *lines] if lines else []
-    parts += [""] * bool(report.not_seen) + [wrapped(text, "Not seen: ", "  ") for text in report.not_seen]
+    parts += [""] * bool(report.not_seen) + [
+        wrapped(text, translated(tr("Not seen: ")), "  ") for text in report.not_seen
+    ]
     if advice and not report.hot_keys and any(c.calls_per_second >= 20 for c in report.commands):
-        parts.append("\nNo hot key was found. To count every access to keys, add --sample 3.")
+        parts.append(tr("\nNo hot key was found. To count every access to keys, add --sample 3."))
     elif advice and any(text.startswith("hot keys") and "were searched" in text for text in report.not_seen):
-        parts.append("To count the accesses to all keys, add --sample 3.")
-    return "\n".join(parts)
+        parts.append(tr("To count the accesses to all keys, add --sample 3."))
+    return "\n".join(map(translated_if_marked, parts))
 
 
 def _table(
@@ -54,7 +62,7 @@ def _table(
     """Aligns numbers to the right, and the columns ``left`` to the left. Shortens the widest of those to fit."""
     if not rows:
         return []
-    cells = [list(header), *([clean(cell) for cell in row] for row in rows[:limit])]
+    cells = [[clean(translated_if_marked(cell)) for cell in row] for row in (header, *rows[:limit])]
     widths = [max(cell_len(row[i]) for row in cells) for i in range(len(header))]
     widths[0] = max(widths[0], 18)
     for _ in range(sum(widths) + 2 * (len(widths) - 1) - WIDTH):
@@ -64,10 +72,10 @@ def _table(
         width = widths[column]
         if cell_len(text) > width:
             return set_cell_size(text, width - 3) + "..."
-        return set_cell_size(text, width) if column in left else text.rjust(width)
+        return set_cell_size(text, width) if column in left else right(text, width)
 
     lines = ["  ".join(fitted(cell, i) for i, cell in enumerate(row)).rstrip() for row in cells]
-    return lines + [f"and {len(rows) - limit} more"] * (len(rows) > limit > 2)
+    return lines + [tr("and {count} more", count=len(rows) - limit)] * (len(rows) > limit > 2)
 
 
 def _number(value: float) -> str:
@@ -85,8 +93,14 @@ def _commands(report: TopReport, limit: int) -> list[str]:
         )
         for c in report.commands
     ]
-    header = ("COMMANDS", "of command time", "of a server's time", "calls/s", "ms/call")
-    return _table(header, rows, limit) or ["No commands."] * bool(report.servers)
+    header = (
+        _COMMANDS,
+        tr_in("column", "of command time"),
+        tr_in("column", "of a server's time"),
+        tr_in("column", "calls/s"),
+        tr_in("column", "ms/call"),
+    )
+    return _table(header, rows, limit) or [tr("No commands.")] * bool(report.servers)
 
 
 def _keys(title: str, keys: Sequence[KeyRow], limit: int) -> list[str]:
@@ -101,8 +115,14 @@ def _keys(title: str, keys: Sequence[KeyRow], limit: int) -> list[str]:
         )
         for key in keys
     ]
-    share, slot = ("share" * any(row[3] for row in rows), "slot" * any(row[4] for row in rows))
-    return _table((title, "type", "size", share, slot, "seen by"), rows, limit, left=(0, 1, 5))
+    share = tr_in("column", "share") if any(row[3] for row in rows) else ""
+    slot = tr_in("column", "slot") if any(row[4] for row in rows) else ""
+    return _table(
+        (title, tr_in("column", "type"), tr_in("column", "size"), share, slot, tr_in("column", "seen by")),
+        rows,
+        limit,
+        left=(0, 1, 5),
+    )
 
 
 def _clients(report: TopReport, limit: int) -> list[str]:
@@ -116,7 +136,18 @@ def _clients(report: TopReport, limit: int) -> list[str]:
         for c in report.clients
     ]
     return _table(
-        ("CLIENTS", "open", "idle", "blocked", "new/s", "buffers", "last"), rows, limit, left=(0, 6)
+        (
+            _CLIENTS,
+            tr_in("column", "open"),
+            tr_in("column", "idle"),
+            tr_in("column", "blocked"),
+            tr_in("column", "new/s"),
+            tr_in("column", "buffers"),
+            tr_in("column", "last"),
+        ),
+        rows,
+        limit,
+        left=(0, 6),
     )
 
 
@@ -131,7 +162,7 @@ def _servers(servers: Sequence[ServerRow], limit: int) -> list[str]:
 
     rows = [
         (
-            s.name + " (r)" * (s.role == "replica"),
+            tr("{node} (r)", node=s.name) if s.role == "replica" else s.name,
             f"{s.busy_share:.0%}",
             *map(_number, (s.commands_per_second, s.keys)),
             *map(size, (s.memory_bytes, s.bytes_in_per_second, s.bytes_out_per_second)),
@@ -139,27 +170,52 @@ def _servers(servers: Sequence[ServerRow], limit: int) -> list[str]:
         )
         for s in ordered
     ]
-    lines = _table(("SERVERS", "busy", "cmd/s", "keys", "memory", "in/s", "out/s", "wait"), rows, limit)
-    notes = [(s.name, ", ".join(_notes(s))) for s in ordered]
-    return lines + [wrapped(f"{name}: {text}", "", "  ") for name, text in notes if text][: (limit + 1) // 2]
+    lines = _table(
+        (
+            _SERVERS,
+            tr_in("column", "busy"),
+            tr_in("column", "cmd/s"),
+            tr_in("column", "keys"),
+            tr_in("column", "memory"),
+            tr_in("column", "in/s"),
+            tr_in("column", "out/s"),
+            tr_in("column", "wait"),
+        ),
+        rows,
+        limit,
+    )
+    notes = [(s.name, joined(", ", _notes(s))) for s in ordered]
+    return lines + [wrapped(name + ": " + text, "", "  ") for name, text in notes if text][: (limit + 1) // 2]
 
 
 def _notes(server: ServerRow) -> Iterator[str]:
     if server.replaced_by:
-        yield f"still a primary, although {server.replaced_by} has taken over; its memory is not added"
+        yield tr(
+            "still a primary, although {successor} has taken over; its memory is not added",
+            successor=server.replaced_by,
+        )
     if server.outlier:
-        yield f"far more {' and '.join(server.outlier)} than the other shards"
+        resources = joined(tr(" and "), (tr_in("column", name) for name in server.outlier))
+        yield tr("far more {resources} than the other shards", resources=resources)
     if slot := server.crowded_slot:
-        yield f"slot {slot.slot} has {slot.keys:,} keys {slot.tag}".strip()
+        yield joined(
+            " ",
+            filter(
+                None,
+                [tr("slot {slot} has {count:,} keys", slot=slot.slot, count=slot.keys), slot.tag.rstrip()],
+            ),
+        )
     if server.expired_per_second >= 1:
-        time = f" ({server.expiry_share:.0%} of its time)" if server.expiry_share >= 0.01 else ""
-        yield f"{_number(server.expired_per_second)} keys/s expire{time}"
+        time = (
+            tr(" ({share:.0%} of its time)", share=server.expiry_share) if server.expiry_share >= 0.01 else ""
+        )
+        yield tr("{rate} keys/s expire{time}", rate=_number(server.expired_per_second), time=time)
     if server.evicted_per_second:
-        yield f"{_number(server.evicted_per_second)} keys/s are evicted"
+        yield tr("{rate} keys/s are evicted", rate=_number(server.evicted_per_second))
     if server.fork_share:
-        yield f"forks take {server.fork_share:.1%} of its time"
+        yield tr("forks take {share:.1%} of its time", share=server.fork_share)
     if server.new_connections_per_second >= 5:
-        yield f"{_number(server.new_connections_per_second)} new connections/s"
+        yield tr("{rate} new connections/s", rate=_number(server.new_connections_per_second))
 
 
 async def show_live(reports: AsyncIterator[TopReport | RedkeepError]) -> str:
@@ -168,24 +224,26 @@ async def show_live(reports: AsyncIterator[TopReport | RedkeepError]) -> str:
     from rich.text import Text
 
     console, last = Console(highlight=False), ""
+    titles = "|".join(map(translated, (_COMMANDS, _HOT_KEYS, _LARGE_KEYS, _CLIENTS, _SERVERS)))
 
     async def show_all() -> None:
         nonlocal last
         with console.screen() as screen:
-            screen.update(Text("Measuring..."))
+            screen.update(Text(translated(tr("Measuring..."))))
             async for report in reports:
                 if isinstance(report, RedkeepError):
-                    text = wrapped(f"{report.what} ({report.where}). Trying again.")
+                    text = wrapped(
+                        tr("{what} ({where}). Trying again.", what=report.what, where=report.where)
+                    )
                 else:
                     last = top_text(report)
                     texts = [top_text(report, rows, advice=False) for rows in range(_ROWS, 0, -1)]
                     text = next((t for t in texts if t.count("\n") < console.height - 1), texts[-1])
                 lines = text.split("\n")[: console.height - 1]
                 lines += [""] * (console.height - 1 - len(lines))
-                page = Text(
-                    "\n".join([*lines, f"{datetime.now().astimezone():%H:%M:%S}  q: quit"]), no_wrap=True
-                )
-                page.highlight_regex(r"(?m)^(?:[A-Z]{3}[A-Z ]+  +(?:of|type|open|busy) .*|! \S+)", "bold")
+                footer = tr("{time:%H:%M:%S}  q: quit", time=datetime.now().astimezone())
+                page = Text("\n".join([*lines, translated(footer)]), no_wrap=True)
+                page.highlight_regex(rf"(?m)^(?:(?:{titles})  .*|! \S+)", "bold")
                 screen.update(page)
 
     task = asyncio.create_task(show_all())

@@ -16,6 +16,7 @@ from redkeep.errors import RedkeepError, UsageError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import host_key_prompt
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
@@ -118,8 +119,12 @@ async def _discover(
     checkup = await explore(title, [t.address for t in targets], visitors, names)
     watched = {entry.name for _, entry in checkup.monitored}
     if names and checkup.sentinels and not names & watched:
-        hint = f"they watch {', '.join(sorted(watched)[:8]) or 'no primary'}"
-        raise UsageError(f"no Sentinel watches {', '.join(names)}", where=title, next=hint)
+        hint = (
+            tr("they watch {names}", names=", ".join(sorted(watched)[:8]))
+            if any(watched)
+            else tr("they watch no primary")
+        )
+        raise UsageError(tr("no Sentinel watches {names}", names=", ".join(names)), where=title, next=hint)
     if label:
         checkup = without_wrong_guesses(checkup, {t.address for t in targets})
     if not checkup.servers:
@@ -158,7 +163,7 @@ async def servers_of_file(
             nodes = await examine_nodes(deployment, state, brief=True)
             checkup = Checkup(str(file), datetime.now(UTC), nodes, spec=spec)
             if not checkup.servers:
-                raise WireError("no server answers", where=str(file), next="redkeep check shows why")
+                raise WireError(tr("no server answers"), where=str(file), next=tr("redkeep check shows why"))
             return Servers(checkup, connector(deployment, state), deployment.fleet.reachable_hosts)
 
         yield discover

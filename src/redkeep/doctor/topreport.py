@@ -7,6 +7,7 @@ from typing import Any
 
 from redkeep.doctor.rulehelpers.usagetexts import measured
 from redkeep.doctor.rules import load_findings
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.slots import key_slot
@@ -231,15 +232,19 @@ def _not_seen(checkup: Checkup) -> Iterator[str]:
         elif node.usage:
             missing += [(pair, node.name) for pair in node.usage.not_seen.items()]
             if node.usage.seconds and not any(name.startswith("cmdstat_") for name in node.usage.second):
-                missing.append((("commands", "INFO has no commandstats"), node.name))
+                missing.append(((tr("commands"), tr("INFO has no commandstats")), node.name))
             if node.usage.now("loading"):
                 missing.append(
-                    (("keys and memory", "it is loading its data, and refuses commands"), node.name)
+                    ((tr("keys and memory"), tr("it is loading its data, and refuses commands")), node.name)
                 )
             if node.details.blocked:
-                missing.append((("hot keys", "long commands block the server"), node.name))
+                missing.append(((tr("hot keys"), tr("long commands block the server")), node.name))
             if node.live_view and node.live_view.cluster_hidden:
-                missing.append((("the other shards", "CLUSTER NODES is denied"), node.name))
+                missing.append(((tr("the other shards"), tr("CLUSTER NODES is denied")), node.name))
     for (what, why), names in by_key(missing).items():
-        subject = listed(names, 3) if what == "anything" else f"{what} of {listed(names, 3)}"
-        yield f"{subject}: {why}"
+        subject = (
+            listed(names, 3)
+            if what == "anything"
+            else tr("{what} of {nodes}", what=tr(what), nodes=listed(names, 3))
+        )
+        yield subject + ": " + why

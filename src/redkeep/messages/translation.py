@@ -30,6 +30,11 @@ def translated(text: str, into: str = "") -> str:
     return text if into == ENGLISH else _translate(text, catalogue(into), len(text) + 1)
 
 
+def translated_if_marked(text: str) -> str:
+    """Like ``translated``, but never searches a plain string, which may be the name of a key."""
+    return translated(text) if isinstance(text, Message) else text
+
+
 @cache
 def catalogue(into: str) -> Mapping[str, str]:
     """Returns template -> translation. It is empty in a source tree that was not built."""

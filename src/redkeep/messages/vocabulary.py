@@ -148,6 +148,11 @@ tr("it reads or writes files, or builds and runs commands")
 tr("it can do anything on the host")
 tr("it runs when tables are created or changed")
 
+# Words in ``redkeep top``.
+tr("load")
+tr_in("column", "commands")
+tr_in("column", "traffic")
+
 # Values that are shown as words, for ``tr(node.role)``, and sentences of the host scripts, for ``recognized``.
 # Values that are shown as words, for ``tr(node.role)``, and texts of other processes, for ``recognized``.
 tr("primary")

@@ -13,6 +13,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
+from redkeep.messages import tr
 from redkeep.model.privateranges import is_private, is_public
 from redkeep.model.values import Value
 
@@ -47,9 +48,11 @@ class PasswordPolicy(Value):
         if not trusted and not (
             peer.from_trusted and (peer.address in self.named or _same_subnet(peer.address, self.named))
         ):
-            return "the password was not sent: this address was discovered, not given by you (--trust-discovered)"
+            return tr(
+                "the password was not sent: this address was discovered, not given by you (--trust-discovered)"
+            )
         if not peer.encrypted and is_public(peer.address) and not self.allow_clear_text:
-            return (
+            return tr(
                 "the password was not sent: no TLS on a public address (use rediss:// or --allow-clear-text)"
             )
         return ""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 
+from redkeep.messages import tr, trn
+
 #: Shorter passwords can be brute-forced: a server checks several hundred thousand per second.
 _MIN_LENGTH = 12
 
@@ -29,9 +31,9 @@ COMMON_DIGESTS = frozenset(hashlib.sha256(word.encode()).hexdigest() for word in
 def weakness(password: str) -> str:
     """Returns why the password is weak, as words that can follow "it is". Empty if no weakness is known."""
     if password.lower() in COMMON:
-        return "very common"
+        return tr("very common")
     if len(password) < _MIN_LENGTH:
-        return f"only {len(password)} character{'s' * (len(password) != 1)} long"
+        return trn("only {count} character long", "only {count} characters long", len(password))
     if len(set(password)) < 5:
-        return "made of very few different characters"
+        return tr("made of very few different characters")
     return ""

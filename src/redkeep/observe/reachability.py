@@ -14,6 +14,7 @@ from dataclasses import replace
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.checkup import Outcome
 from redkeep.planning.placing.probes import HERE, Probe
 
@@ -45,7 +46,11 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
                 writer.close()
                 return replace(item, outcome="open")
             except TimeoutError:
-                return replace(item, outcome="timeout", detail=f"no answer within {TIMEOUT_SECONDS} s")
+                return replace(
+                    item,
+                    outcome="timeout",
+                    detail=tr("no answer within {seconds} s", seconds=TIMEOUT_SECONDS),
+                )
             except ConnectionRefusedError:
                 return replace(item, outcome="refused")
             except OSError as error:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, HostView, SkippedHost
 from redkeep.model.deploymentfile.hosts import HostSpec
 from redkeep.model.deploymentfile.spec import Spec
@@ -62,13 +63,13 @@ def _skipped_hosts(
     used = {name for names in owners.values() for name in names}
     for name, facts in by_host.items():
         if isinstance(facts, Unreachable):
-            yield SkippedHost(name, "host", facts.reason, f"test the login: ssh {name}")
+            yield SkippedHost(name, "host", facts.reason, tr("test the login: ssh {name}", name=name))
         elif name not in used:
-            reason = f"no node uses any of its addresses ({listed(facts.addresses)})"
-            yield SkippedHost(name, "host", reason, "give the SSH login of a host that runs a node")
+            reason = tr("no node uses any of its addresses ({addresses})", addresses=listed(facts.addresses))
+            yield SkippedHost(name, "host", reason, tr("give the SSH login of a host that runs a node"))
     for address, names in owners.items():
         if len(names) > 1:
-            reason = f"{address} is an address of {listed(names)}"
+            reason = tr("{address} is an address of {names}", address=address, names=listed(names))
             yield from (
-                SkippedHost(name, "host", reason, "specify only one of these hosts") for name in names
+                SkippedHost(name, "host", reason, tr("specify only one of these hosts")) for name in names
             )

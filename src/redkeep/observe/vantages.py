@@ -22,6 +22,7 @@ from redkeep.errors import HostError, RedkeepError, UsageError
 from redkeep.hosts.base import Host
 from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.sessions import open_hosts
+from redkeep.messages import tr
 from redkeep.model.checkup import SkippedHost
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.values import Value
@@ -77,8 +78,8 @@ async def vantage_points(
     logins = list(dict.fromkeys([*selection.vantages, *selection.to_examine, *selection.from_file]))
     for login in logins:
         if not _LOGIN.fullmatch(login):
-            hint = "write user@host, user@host:port, or a name from ~/.ssh/config"
-            raise UsageError(f"not an SSH login: {login!r}", where="redkeep check", next=hint)
+            hint = tr("write user@host, user@host:port, or a name from ~/.ssh/config")
+            raise UsageError(tr("not an SSH login: {login!r}", login=login), where="redkeep check", next=hint)
     configured = {h.name: (h.ssh, h.fingerprint) for h in selection.spec.hosts} if selection.spec else {}
     # A host's name is its login without the user, unless two logins would then have the same name.
     bare_hosts = {login: login.rpartition("@")[2] for login in logins if login != HERE}

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import dataclass, field, replace
 
 from redkeep.errors import UsageError, WireError
+from redkeep.messages import tr
 from redkeep.model.checkup import SILENT, UNKNOWN_NAME, Visit
 from redkeep.model.nodedetails import Details
 from redkeep.model.privateranges import is_loopback
@@ -183,7 +184,7 @@ class Visitor:
         if conn.client is None or not needs_login:
             return conn
         if not logins:
-            return ContactResult(replace(conn.visit, login_detail="no password was given"), conn.client)
+            return ContactResult(replace(conn.visit, login_detail=tr("no password was given")), conn.client)
         if reason := self._reason_to_withhold(conn.visit, address, ip, from_trusted):
             return ContactResult(replace(conn.visit, login="withheld", login_detail=reason), conn.client)
         first_refusal = ""
@@ -203,16 +204,18 @@ class Visitor:
     def _reason_to_withhold(self, visit: Visit, address: Address, ip: str, from_trusted: bool) -> str:
         """Returns why the password must not be sent. Returns an empty string if it may be sent."""
         if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
-            return "the password was not sent: this is a loopback address on a remote host"
+            return tr("the password was not sent: this is a loopback address on a remote host")
         all_tls = bool(self.tls_by_address) and all(self.tls_by_address.values())
         if not visit.tls and self.tls_by_address.get(address, all_tls) and not self.policy.allow_clear_text:
-            return (
+            return tr(
                 "the password was not sent: you asked for TLS, but this node has none (use redis:// or "
                 "--allow-clear-text)"
             )
         verified = bool(visit.certificate and visit.certificate.trusted)
         if visit.tls and not verified:
-            return "the password was not sent: the server's certificate is not trusted (give its CA with --ca FILE)"
+            return tr(
+                "the password was not sent: the server's certificate is not trusted (give its CA with --ca FILE)"
+            )
         named = address in self.named
         peer = Peer(ip, named=named, from_trusted=from_trusted, encrypted=verified, own_ca=self.own_ca)
         return self.policy.withheld(peer)
@@ -235,13 +238,15 @@ async def examine_node(client: Client, *, brief: bool = False) -> NodeReport:
         if brief:
             return NodeReport(view, details)
         if details.blocked:
-            return NodeReport(view, replace(details, refused={"details": "long commands block the server"}))
+            return NodeReport(
+                view, replace(details, refused={"details": tr("long commands block the server")})
+            )
         details = await examine(client, view, answers)
         if view.role == "primary" and needs_second_sample(view):
             details = await resample_replication(client, details, started)
         return NodeReport(view, details)
     except (WireError, ValueError, TypeError, LookupError) as error:
-        reason = error.what if isinstance(error, WireError) else "unexpected replies"
+        reason = error.what if isinstance(error, WireError) else tr("unexpected replies")
         return NodeReport(view, replace(details, refused={"details": reason}))
 
 
@@ -271,13 +276,15 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
 def _client_tls_context(access: Access) -> ssl.SSLContext:
     """Returns the TLS context, with the client certificate if one is given. Raises ``UsageError``."""
     if access.key and not access.cert:
-        raise UsageError("--key needs --cert", where=str(access.key), next="add --cert FILE")
+        raise UsageError(tr("--key needs --cert"), where=str(access.key), next=tr("add --cert FILE"))
     context = tls_context(access.ca)
     if access.cert:
         try:
             load_certificate(context, access.cert, access.key)
         except (OSError, ValueError) as error:
             where = f"{access.cert}, {access.key}" if access.key else str(access.cert)
-            hint = "use a PEM certificate and its private key without a passphrase, in one or two files"
-            raise UsageError(f"no usable certificate and key: {error}", where=where, next=hint) from None
+            hint = tr("use a PEM certificate and its private key without a passphrase, in one or two files")
+            raise UsageError(
+                tr("no usable certificate and key: {error}", error=error), where=where, next=hint
+            ) from None
     return context

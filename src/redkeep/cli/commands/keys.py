@@ -19,9 +19,10 @@ from redkeep.cli.options import (
     OwnerOption,
     with_login_options,
 )
-from redkeep.cli.output import err, out, out_json
+from redkeep.cli.output import err, out_json, out_verbatim
 from redkeep.cli.running import run
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -78,17 +79,23 @@ def keys(
     """
     if source and file is not None:
         raise UsageError(
-            "a target and a deployment file cannot be combined", where="redkeep keys", next="remove one"
+            tr("a target and a deployment file cannot be combined"),
+            where="redkeep keys",
+            next=tr("remove one"),
         )
     if source and (backup is not None or since is not None):
-        what = "--backup and --since use the backups of a deployment file, so they cannot be combined with a target"
-        raise UsageError(what, where="redkeep keys", next="remove the target, and give the file with -f FILE")
+        what = tr(
+            "--backup and --since use the backups of a deployment file, so they cannot be combined with a target"
+        )
+        raise UsageError(
+            what, where="redkeep keys", next=tr("remove the target, and give the file with -f FILE")
+        )
     if owner and backup is None:
-        raise UsageError("--owner is only for --backup", where="redkeep keys", next="add --backup ID")
+        raise UsageError(tr("--owner is only for --backup"), where="redkeep keys", next=tr("add --backup ID"))
     if source and os.path.isfile(dump := os.path.join(source, "dump.rdb")):  # noqa: PTH113, PTH118  never raises
-        as_host = "" if "/" in source else f", or for a host of this name: redis://{source}"
-        hint = f"redkeep keys {shlex.quote(dump)}{as_host}"
-        raise UsageError("this is a folder", where=source, next=hint)
+        as_host = "" if "/" in source else tr(", or for a host of this name: redis://{source}", source=source)
+        hint = f"redkeep keys {shlex.quote(dump)}" + as_host
+        raise UsageError(tr("this is a folder"), where=source, next=hint)
     if html:
         _require_page_path(html)
     since_s = None if since is None else _seconds(since)
@@ -137,7 +144,7 @@ def keys(
     if not json:
         from redkeep.cli.keysreport import report_text
 
-        out(report_text(report))  # before the page, because saving it can fail
+        out_verbatim(report_text(report))  # before the page, because saving it can fail
     if html:
         _save(report, html)
     if json:
@@ -160,7 +167,9 @@ def _seconds(text: str) -> float:
     except ValueError:
         pass
     raise UsageError(
-        f"not a duration: {text}", where="--since", next="write a number and a unit, such as 12h or 7d"
+        tr("not a duration: {text}", text=text),
+        where="--since",
+        next=tr("write a number and a unit, such as 12h or 7d"),
     )
 
 
@@ -168,15 +177,17 @@ def _require_page_path(path: Path) -> None:
     """Fails before a long scan, and keeps a slip such as ``--html dump.rdb`` from replacing data."""
     try:
         if path.is_dir() or not path.parent.is_dir():
-            problem = "this is a folder" if path.is_dir() else "its folder does not exist"
+            problem = tr("this is a folder") if path.is_dir() else tr("its folder does not exist")
         elif path.is_file() and path.suffix.lower() not in (".html", ".htm") and path.stat().st_size:
-            problem = "another kind of file has this name"
+            problem = tr("another kind of file has this name")
         else:
             return
     except OSError as error:
         problem = str(error.strerror)
     raise UsageError(
-        f"the page cannot be saved: {problem}", where=str(path), next="give a name like --html keys.html"
+        tr("the page cannot be saved: {problem}", problem=problem),
+        where=str(path),
+        next=tr("give a name like --html keys.html"),
     )
 
 
@@ -190,8 +201,8 @@ def _save(report: KeysReport, path: Path) -> None:
         ) as page:
             page.write(report_page(report))
     except OSError as error:
-        hint = "choose another file with --html FILE"
+        hint = tr("choose another file with --html FILE")
         raise RedkeepError(
-            f"the page cannot be saved: {error.strerror}", where=str(path), next=hint
+            tr("the page cannot be saved: {problem}", problem=error.strerror), where=str(path), next=hint
         ) from None
-    err(f"The page is in {path}")
+    err(tr("The page is in {path}", path=path))

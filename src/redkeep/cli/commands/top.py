@@ -15,9 +15,10 @@ from redkeep.cli.options import (
     TargetArgument,
     with_login_options,
 )
-from redkeep.cli.output import out, show
+from redkeep.cli.output import out_json, out_verbatim
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -48,8 +49,8 @@ def top(
     This works with any deployment, and changes nothing. In a terminal, the screen is refreshed until you press q.
     """
     if target and file is not None:
-        what = "a target and a deployment file cannot be combined"
-        raise UsageError(what, where="redkeep top", next="remove one of them")
+        what = tr("a target and a deployment file cannot be combined")
+        raise UsageError(what, where="redkeep top", next=tr("remove one of them"))
     from redkeep.cli.topscreen import show_live, top_text
     from redkeep.doctor import top as measuring
     from redkeep.model.targets import parse_target
@@ -65,8 +66,12 @@ def top(
             source = measuring.servers_at([parse_target(target)], login)
         async with source as discover:
             if once or json or not sys.stdout.isatty():
-                show(await measuring.once(discover, sample), json, top_text)
+                report = await measuring.once(discover, sample)
+                if json:
+                    out_json(report.as_json())
+                else:
+                    out_verbatim(top_text(report))
             elif last := await show_live(measuring.continuously(discover, sample)):
-                out(last)
+                out_verbatim(last)
 
     run(measure)

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 
+from redkeep.messages import joined, tr
 from redkeep.model.checkup import Node, number
 from redkeep.model.finding import by_key, listed
 from redkeep.model.nodedetails import SlowCommand
@@ -22,10 +23,12 @@ class ClientGroup(Value):
     members: tuple[Connection, ...]
 
     def __str__(self) -> str:
-        labels = [f"name {self.name}"] if self.name else []
-        labels += [f"user {user}" for user in [self.most_common("user")] if user not in ("", "default")]
+        labels = [tr("name {name}", name=self.name)] if self.name else []
+        labels += [
+            tr("user {user}", user=user) for user in [self.most_common("user")] if user not in ("", "default")
+        ]
         labels += [library for library in [self.most_common("lib-name")] if library and not self.name]
-        return f"{self.address} ({', '.join(labels)})" if labels else self.address
+        return f"{self.address} (" + joined(", ", labels) + ")" if labels else self.address
 
     def most_common(self, field: str) -> str:
         return Counter(c.get(field, "") for c in self.members).most_common(1)[0][0]

@@ -12,6 +12,7 @@ from dataclasses import replace
 from redkeep.errors import HostError, ReplyError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.pressure import pressure
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key
 from redkeep.model.keytally import Tally
@@ -49,7 +50,7 @@ _TYPES = {
     "list": "list",
     "stream": "stream",
 }
-HOT_KEYS = "hot keys"
+HOT_KEYS = tr("hot keys")
 
 
 async def with_culprits(
@@ -117,7 +118,7 @@ async def with_culprits(
             if node.name in searched and trace_s:
                 usage = await _traced(connect, node, usage, trace_s)
         except (WireError, ValueError, TypeError, LookupError) as error:
-            reason = error.what if isinstance(error, WireError) else "unexpected replies"
+            reason = error.what if isinstance(error, WireError) else tr("unexpected replies")
             usage = replace(usage, not_seen={**usage.not_seen, HOT_KEYS: reason})
         return replace(node, usage=usage)
 
@@ -180,7 +181,7 @@ async def _with_keys(client: Client, node: Node, usage: Usage, *, search: bool) 
     if not search or not (total := next(iter(_databases(node).values()), 0)):
         return usage
     if any(usage.now(name) for name in ("rdb_bgsave_in_progress", "aof_rewrite_in_progress")):
-        reason = "the server does not record the use of keys while it writes a snapshot"
+        reason = tr("the server does not record the use of keys while it writes a snapshot")
         return replace(usage, not_seen={**usage.not_seen, HOT_KEYS: reason})
     command = bottlenecks.expensive_command(node)
     types = [_TYPES[c] for c in categories(command.name) if c in _TYPES] if command else []
@@ -190,7 +191,11 @@ async def _with_keys(client: Client, node: Node, usage: Usage, *, search: bool) 
         found = await keys_in_use(client, usage, total, types[0] if types and filters else "")
     except ReplyError as error:
         return replace(usage, not_seen={**usage.not_seen, HOT_KEYS: error.what})
-    partly = {HOT_KEYS: f"only {found.searched:.0%} of the keys were searched"} if found.searched < 1 else {}
+    partly = (
+        {HOT_KEYS: tr("only {searched:.0%} of the keys were searched", searched=found.searched)}
+        if found.searched < 1
+        else {}
+    )
     usage = replace(usage, hot_keys=found.hot, not_seen={**usage.not_seen, **partly})
     if node.cluster and found.recent and not usage.crowded_slot:
         usage = replace(usage, crowded_slot=await crowded_slot(client, found.recent))

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from redkeep.errors import ReplyError
+from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.keytally import NO_EXPIRY
 from redkeep.observe.usage.pacing import Pacer
@@ -216,7 +217,7 @@ def _groups(indexes: list[int], sizes: list[int]) -> Iterator[list[int]]:
 
 
 def _error(reply: Any) -> str:
-    return reply.what[:200] if isinstance(reply, ReplyError) else "unexpected reply"
+    return reply.what[:200] if isinstance(reply, ReplyError) else tr("unexpected reply")
 
 
 def _denies_command(error: str) -> bool:

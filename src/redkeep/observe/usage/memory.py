@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import number
 from redkeep.model.finding import by_key
 from redkeep.model.keypatterns import shown_name
@@ -30,12 +31,12 @@ _BLOCK_ELEMENTS = 100
 _DESCRIBED_PATTERNS, _DESCRIBED_KEYS = 30, 15
 
 _CONSEQUENCES = {
-    "SCAN": "the list of all keys",
-    "SELECT": "databases other than 0",
-    "MEMORY USAGE": "the sizes of keys",
-    "PTTL": "which keys expire",
-    "TYPE": "the types of keys",
-    "OBJECT": "idle times",
+    "SCAN": tr("the list of all keys"),
+    "SELECT": tr("databases other than 0"),
+    "MEMORY USAGE": tr("the sizes of keys"),
+    "PTTL": tr("which keys expire"),
+    "TYPE": tr("the types of keys"),
+    "OBJECT": tr("idle times"),
 }
 
 
@@ -110,9 +111,11 @@ async def measure_keys(
     await _describe(source, scanner, tally)
     await scanner.select(0)
     if scanner.unmeasured:
-        reason = scanner.refused.get("some keys", "their hash slots moved")
-        keys = f"{scanner.unmeasured:,} key{'s' * (scanner.unmeasured != 1)}"
-        tally.not_seen.append(f"size and expiry of {keys} of {source.name}: {reason}")
+        reason = scanner.refused.get("some keys", tr("their hash slots moved"))
+        keys = trn("{count:,} key", "{count:,} keys", scanner.unmeasured)
+        tally.not_seen.append(
+            tr("size and expiry of {keys} of {node}: {reason}", keys=keys, node=source.name, reason=reason)
+        )
     refused = [(_CONSEQUENCES.get(command), command, error) for command, error in scanner.refused.items()]
     tally.not_seen += [f"{what} ({command}): {error}" for what, command, error in refused if what]
     return tally
@@ -181,7 +184,7 @@ async def _describe(source: KeySource, scanner: KeyScanner, tally: Tally) -> Non
                 )
     tally.largest.sort(key=lambda key: -key.bytes)
     if source.in_use and tally.rows and "lfu" in source.info.get("maxmemory_policy", ""):
-        tally.not_seen.append("idle times: a server with an LFU policy does not keep them")
+        tally.not_seen.append(tr("idle times: a server with an LFU policy does not keep them"))
 
 
 async def _ask(scanner: KeyScanner, client: Client, names: list[bytes], *command: str) -> list[Any]:

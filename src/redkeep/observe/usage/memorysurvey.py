@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from redkeep.errors import WireError
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.keypatterns import shown_name
 from redkeep.model.memoryuse import KeyTrend, LargeKey, MemoryUse
@@ -43,7 +44,7 @@ async def with_memory(checkup: Checkup, connect: Connect) -> Checkup:
                 memory = await _memory_of(node, client, effort)
             reason = "" if memory.bytes or not memory.keys else "; ".join(memory.not_seen[:1])
         except (WireError, ValueError, TypeError, LookupError) as error:
-            reason = error.what if isinstance(error, WireError) else "unexpected replies"
+            reason = error.what if isinstance(error, WireError) else tr("unexpected replies")
         refused = {**node.details.refused, **({"keys": reason} if reason else {})}
         return replace(
             node, details=replace(node.details, memory=None if reason else memory, refused=refused)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from redkeep.messages import tr, tr_in, trn
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.sizes import human
 from redkeep.observe.usage.clients import is_application
@@ -34,16 +35,21 @@ def summary_line(checkup: Checkup) -> str:
         return ""
     calls = sum(c.calls_per_second for node in servers for c in own_work(node))
     if any(usage.seconds for usage in usages):
-        load = f"{calls:,.0f} commands/s, {max(map(busy_share, usages)):.0%} busy"
+        load = tr("{calls:,.0f} commands/s, {busy:.0%} busy", calls=calls, busy=max(map(busy_share, usages)))
     elif any(node.details.blocked for node in servers):
-        load = "blocked"
+        load = tr_in("load", "blocked")
     else:
-        load = "not seen" if any("load" in usage.not_seen for usage in usages) else "idle"
+        load = tr("not seen") if any("load" in usage.not_seen for usage in usages) else tr_in("load", "idle")
     if not any("client list" in n.details.refused or "details" in n.details.refused for n in servers):
         clients = sum(is_application(c) for node in servers for c in node.details.clients)
-        load += f", {clients:,} client{'s' * (clients != 1)}"
+        load += trn(", {count:,} client", ", {count:,} clients", clients)
     replaced = replaced_primaries(checkup)
     views = [view for node, view in checkup.primaries or checkup.servers if node.name not in replaced]
     limits = [number(view.info.get("maxmemory")) for view in views]
-    limit = f" of {human(sum(limits))}" if all(limits) else ", no limit"
-    return f"Load: {load}. Memory: {human(sum(view.memory for view in views))}{limit}."
+    limit = tr(" of {maxmemory}", maxmemory=human(sum(limits))) if all(limits) else tr(", no limit")
+    return tr(
+        "Load: {load}. Memory: {used}{limit}.",
+        load=load,
+        used=human(sum(view.memory for view in views)),
+        limit=limit,
+    )

@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 
 from redkeep.errors import WireError
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.usage import Usage, counter
 from redkeep.observe.usage.clients import IDLE_S, is_application
@@ -101,7 +102,7 @@ async def measure(
                 await step(node)
             except (WireError, ValueError, TypeError, LookupError) as error:
                 meters.pop(node.name, None)
-                reason = error.what if isinstance(error, WireError) else "unexpected replies"
+                reason = error.what if isinstance(error, WireError) else tr("unexpected replies")
                 usage = node.usage or _one_reading(node)
                 results[node.name] = replace(node, usage=replace(usage, not_seen={"load": reason}))
 

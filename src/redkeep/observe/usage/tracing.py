@@ -8,6 +8,7 @@ import time
 from collections import Counter
 
 from redkeep.errors import ReplyError
+from redkeep.messages import tr
 from redkeep.model.usage import KeyUse
 from redkeep.wire.client import Client
 from redkeep.wire.commandlog import first_key
@@ -33,11 +34,11 @@ async def traced_keys(client: Client, seconds: int) -> tuple[list[KeyUse], str]:
         (stored,) = await client.pipeline([start])
         if not isinstance(stored, ReplyError):
             return await _tracked(client, seconds), ""
-    obstacle = (
+    obstacle = tr(
         "an earlier result is stored, so MONITOR was used. If it is not needed: HOTKEYS STOP, HOTKEYS RESET"
     )
     if isinstance(stored, ReplyError):
-        obstacle = f"{stored.what}, so MONITOR was used" if stored.code == "NOPERM" else ""
+        obstacle = tr("{error}, so MONITOR was used", error=stored.what) if stored.code == "NOPERM" else ""
     return await _monitored(client, seconds), obstacle
 
 
