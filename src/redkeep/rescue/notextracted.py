@@ -158,14 +158,14 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
         # in a bundle (the output of ``extract``), which is a single file system. /etc stands for the root file
         # system, because ``Tree`` reports no real device number for the root directory.
         if empty or (disk.form != "bundle" and tree.stat(path).device == tree.stat(b"/etc").device):
-            what = tr("a disk that is not here") if empty else tr("perhaps a disk that is not here")
+            if empty:
+                what = tr("a disk that is not here: {device} in /etc/fstab", device=device[:100])
+            else:
+                what = tr("perhaps a disk that is not here: {device} in /etc/fstab", device=device[:100])
             optional = (
                 kind in _EXTERNAL_FS_TYPES or "noauto" in options.split(",") or path.startswith(b"/boot")
             )
-            entry = _entry(
-                text_of(path), tr("{what}: {device} in /etc/fstab", what=what, device=device[:100])
-            )
-            yield entry | {"missing": empty and not optional}
+            yield _entry(text_of(path), what) | {"missing": empty and not optional}
 
 
 def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:

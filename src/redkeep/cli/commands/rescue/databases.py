@@ -185,12 +185,13 @@ def _heading(document: dict[str, Any]) -> str:
         lines.append(tr("PARTIAL: {summary}, but other data could not be read (see below)", summary=summary))
     else:
         states = joined(
-            ", ", (f"{number} " + tr_in("disk", state) for state, number in tables_by_state.items() if number)
+            ", ",
+            (f"{number} " + tr_in("tables", state) for state, number in tables_by_state.items() if number),
         )
         lines.append(tr("PARTIAL: {count} tables: {states}", count=total, states=states))
     lines += [tr("hint: {hint}", hint=clean(document["hint"]))] if document["hint"] else []
     lines += [tr("this dump exists already; use --again to make a new one")] if document["again"] else []
-    return "\n".join(lines)
+    return joined("\n", lines)
 
 
 def _schema_text(schema: dict[str, Any]) -> str:
