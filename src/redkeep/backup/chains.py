@@ -20,7 +20,8 @@ from typing import Any
 from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, slots_of
 from redkeep.errors import UsageError
 from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
+from redkeep.model.finding import either
 from redkeep.model.slots import SLOTS
 
 #: The path of one piece in the store: HOST-PORT/CHAIN_ID/START-END-UNTIL.aof.gz. The piece has the bytes START to END
@@ -93,7 +94,7 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
                 available, last_restorable_second(available, second), min(later_starts, default=0)
             ),
             where=tr("the backup store"),
-            next=joined(tr(" or "), (f"redkeep restore --at {iso_time(n)}" for n in nearest_seconds))
+            next=either(f"redkeep restore --at {iso_time(n)}" for n in nearest_seconds)
             or "redkeep backup list",
         )
     snapshots = []

@@ -13,8 +13,9 @@ from redkeep.backup.hosts import read_owner, script_on, server_hosts
 from redkeep.backup.owners import Catalog, Owner, Period
 from redkeep.backup.reading import read_catalog, warn_of_unreadable
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError, UsageError
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
+from redkeep.model.finding import either
 from redkeep.run.deployment import Deployment, State
 from redkeep.state.secrets.passwords import USE_SAVED_KEY
 
@@ -117,7 +118,7 @@ def find_backup(catalog: Catalog, id_: str, owner: str = "") -> Backup:
         raise UsageError(
             tr("the backup {backup} belongs to other hosts, so name its owner", backup=id_),
             where=", ".join(str(catalog.owners[backup.installation]) for backup in others),
-            next=joined(tr(" or "), (tr("add --owner {owner}", owner=backup.owner) for backup in others)),
+            next=either(tr("add --owner {owner}", owner=backup.owner) for backup in others),
         )
     if error and any(path.startswith(id_) for path in catalog.needs_another_key):
         raise _wrong_key(catalog)
@@ -146,7 +147,7 @@ def _require_certain_owner(catalog: Catalog, second: int | None) -> None:
                 tr("{owner}, until {time}", owner=owner, time=local_time(iso_time(owner.last_active)))
                 for owner in candidates
             ),
-            next=joined(tr(" or "), (f"redkeep restore{at} --owner {owner.id}" for owner in candidates)),
+            next=either(f"redkeep restore{at} --owner {owner.id}" for owner in candidates),
         )
 
 
@@ -241,12 +242,9 @@ def _at(catalog: Catalog, second: int, owner: str) -> Backup:
                     command=f"redkeep restore {before.id}{_option(owner)}",
                 )
         elif owner:
-            error.next = joined(
-                tr(" or "),
-                (
-                    command + _option(owner) if "--at" in command else command
-                    for command in error.next.split(" or ")
-                ),
+            error.next = either(
+                command + _option(owner) if "--at" in command else command
+                for command in error.next.split(" or ")
             )
         for other in () if owner else catalog.owners.values():
             if any(first <= second <= last for first, last in restorable_ranges(other.chains)):

@@ -15,9 +15,10 @@ from redkeep.keys.fitting import require_storable
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.room import Demand
 from redkeep.keys.scanning import map_databases
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
 from redkeep.model.commands import commands_in
 from redkeep.model.events import Approve, Emit, Note, confirm, question
+from redkeep.model.finding import all_of
 from redkeep.wire import replies
 
 _MORE_MEMORY = tr("raise `maxmemory` in the deployment file and run redkeep apply")
@@ -216,7 +217,7 @@ class Guards:
             emit(Note(warning))
             surprises.append(tr("applications are writing"))
         if surprises and options.replaces_all:
-            text = tr("replace all keys, although {reasons}?", reasons=joined(tr(" and "), surprises))
+            text = tr("replace all keys, although {reasons}?", reasons=all_of(surprises))
             await confirm(approve, question(text), next=tr("run the command again when you are ready"))
 
     async def _require_room(self) -> None:

@@ -15,10 +15,10 @@ from redkeep.keys.scanning import for_each_batch
 from redkeep.keys.streams import needs_payload, remove_payload_state
 from redkeep.keys.values import READ_COMMANDS, KeyInfo, field_expiries, key_infos, pieces
 from redkeep.keys.writing import BAD_PAYLOAD, NO_RESTORE, payload_for, temporary_key
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability
-from redkeep.model.finding import listed
+from redkeep.model.finding import either, listed
 from redkeep.wire import replies
 
 #: The first RDB version whose streams can have idempotent producers.
@@ -72,7 +72,7 @@ async def require_storable(
     )
     if misfits := await find_misfits(source, target, match=match, databases=databases):
         more = tr(", nor {count:,} more of the keys", count=len(misfits) - 1) if len(misfits) > 1 else ""
-        remedies = joined(tr(" or "), dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
+        remedies = either(dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
         raise RefusedError(
             tr("{misfit}, which {engine} cannot store{more}", misfit=misfits[0], engine=engine, more=more),
             where=f"{source.title}: {listed([misfit.name for misfit in misfits])}",

@@ -16,10 +16,11 @@ from typing import Any
 
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.record import CERTIFICATES
 from redkeep.model.files import RemoteFile
+from redkeep.model.finding import all_of
 from redkeep.model.topology import Address
 from redkeep.tasks import becomes_true
 
@@ -83,7 +84,7 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     if not restart and not sides.new_certificates and await listens():
         return
     await close_tunnels(sides)
-    port_numbers = joined(tr(" and "), (str(port["listen"][1]) for port in ports))
+    port_numbers = all_of(str(port["listen"][1]) for port in ports)
     if not await becomes_true(ports_are_free, within=_TIMEOUT_S):
         raise EngineError(
             tr("port {ports} is in use", ports=port_numbers),
