@@ -66,6 +66,21 @@ passwords:
 application:
   allow: ["client|kill", slowlog]
   deny: [flushall, "@scripting"]
+  enabled: true                 # false: switches the user default off, so that only accounts can log in
+
+# A user and a password for each application (docs/accounts.md).
+accounts:
+  orders:
+    keys: ["orders:*"]          # default: all keys
+    channels: ["orders:*"]      # default: the patterns of its keys
+    allow: ["client|kill"]
+    deny: [keys]
+    # database: 1               # the only database that it can use; Valkey 9.1 or later, not in a Cluster
+  reports:
+    read_only: true
+    enabled: true               # false: keeps the account, but refuses its logins
+    password: {env: SHOP_REDIS_REPORTS}     # default: Redkeep generates one
+    password_sha256: []         # hashes of further passwords; migrate and init --from write them
 
 # Where redkeep backup stores the data, encrypted (docs/backup.md): s3:https://ENDPOINT/BUCKET/FOLDER,
 # sftp:USER@HOST:/PATH, or the absolute path of a directory that all hosts share. environment: the variables that hold the access keys.

@@ -47,6 +47,9 @@ def edit(world: World, change: str) -> None:
     if not done(world, result):
         return
     world.status()
+    for node in world.servers if "account" in change else ():
+        users = {"reports", "jobs", "former", "cache", "shop"}.intersection(world.ask(node, "ACL", "USERS"))
+        must(users == set(file["accounts"]), result, f"{node.name} has the accounts {users}")
     if setting and setting[0] in file:
         for node in world.servers:
             value = world.ask(node, "CONFIG", "GET", setting[1])[1]
@@ -143,16 +146,16 @@ def reshard(world: World, how: str) -> None:
 @operation("rotate", weight=2.5, secret="app admin replication sentinel gate watch ca all", finish="yes no")
 def rotate(world: World, secret: str, finish: str) -> None:
     old = world.access.login
-    result = world.type("rotate", secret)
+    result = world.type("rotate", *(["--account", old.user] if old.user and secret == "app" else [secret]))
     if not result.ok or world.on_old_server:
         return
-    changed = secret in ("app", "all") and bool(old.password) and "passwords" not in world.file
+    changed = secret in ("app", "all") and bool(old.password) and (old.user or "passwords" not in world.file)
     if done(world, result) and changed:
         must(world.access.login.password != old.password, result, "the password is the same")
     if finish == "yes" and (changed or secret in ("ca", "all")):
         result = world.type("rotate", "--finish")
         if done(world, result) and changed:
-            login = Login(old.password, tls=world.access.login.tls)
+            login = Login(old.password, old.user, world.access.login.tls)
             must(
                 not any(info(node.address, login) for node in world.servers), result, "the old password works"
             )

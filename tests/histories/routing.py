@@ -25,7 +25,7 @@ class Access:
     def from_urls(cls, urls: Mapping[str, Any], open_sentinels: bool) -> Access:
         """``urls`` is the output of ``redkeep url --reveal --json``."""
         tls = ssl.create_default_context(cafile=urls["ca"]) if urls["tls"] else None
-        login = Login(urls.get("password") or "", tls=tls)
+        login = Login(urls.get("password") or "", "" if urls["user"] == "default" else urls["user"], tls)
         return cls(
             tuple(map(address_of, urls["urls"][: 1 if urls["mode"] == "standalone" else None])),
             login,

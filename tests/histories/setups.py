@@ -83,6 +83,8 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
         setup.pop("passwords", None)
     if setup.get("origin") == "release":
         setup.pop("data_dir", None)
+    if "auth" not in setup and "origin" not in setup and (accounts := one("- - - both only")) != "-":
+        setup["accounts"] = accounts
     return setup
 
 
@@ -123,6 +125,9 @@ def first_file(setup: Setup, place: Any) -> File:
         }
     if "passwords" in setup:
         file["passwords"] = _PASSWORDS[setup["passwords"]]
+    if "accounts" in setup:  # the application uses this account
+        file["accounts"] = {"shop": {"keys": ["*{t*", "probe*"], "channels": []}}
+        file["application"] = {"enabled": setup["accounts"] == "both"}
     if "auth" in setup:
         file["allow_from"] = _NETWORKS
     if setup.get("data_dir") == "all":
@@ -161,6 +166,26 @@ def _engine(file: File, place: Any) -> None:
     file["engine"] = {"flavor": file["engine"]["flavor"], "source": "bundled", "version": newer}
 
 
+def _other_accounts(file: File, place: Any) -> None:
+    """Adds accounts that the application does not use, or removes them."""
+    others = {
+        "reports": {
+            "read_only": True,
+            "password": {"env": "SHOP_REPLICATION"},
+            "password_sha256": ["0" * 64],
+        },
+        "jobs": {"deny": ["@all"], "allow": ["@list"], "password": {"command": "printenv SHOP_APP"}},
+        "former": {"enabled": False},
+    }
+    accounts = file.get("accounts", {})
+    kept = {name: account for name, account in accounts.items() if name not in others}
+    file["accounts"] = kept if kept != accounts else kept | others
+
+
+def _account_database(file: File, place: Any) -> None:
+    file["accounts"] = file.get("accounts", {}) | {"cache": {"database": 0}}
+
+
 def _host_details(file: File, place: Any) -> None:
     for host in file["hosts"]:
         host |= {"network": host["name"][0], "fingerprint": place.lab.ssh.fingerprint(host["name"])}
@@ -186,6 +211,8 @@ EDITS: dict[
     "rdb": (_always, _toggle("persistence", "rdb"), ("persistence", "appendonly", "no")),
     "failover": (_always, _toggle("failover", 4000), None),
     "rights": (_always, _toggle("application", {"allow": ["slowlog"], "deny": ["keys"]}), None),
+    "accounts": (_always, _other_accounts, None),
+    "account-database": (lambda setup: setup["engine"] == "valkey", _account_database, None),
     "suppress": (
         _always,
         _toggle("suppress", [{"rule": "write-safety", "subject": "*", "because": "a cache"}]),

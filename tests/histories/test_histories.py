@@ -73,6 +73,8 @@ def keys_of_schema(node: dict, definitions: dict, path: str = "") -> Iterator[st
         node = definitions[node["$ref"].rpartition("/")[2]]
     for part in [*node.get("anyOf", []), *filter(None, [node.get("items")])]:
         yield from keys_of_schema(part, definitions, path)
+    if isinstance(entry := node.get("additionalProperties"), dict):  # the names of accounts are left out
+        yield from keys_of_schema(entry, definitions, path)
     for key, part in node.get("properties", {}).items():
         yield path + key
         yield from keys_of_schema(part, definitions, f"{path}{key}.")
@@ -83,7 +85,7 @@ def keys_of_file(value: object, path: str = "") -> Iterator[str]:
         yield from keys_of_file(item, path)
     for key, item in value.items() if isinstance(value, dict) else []:
         yield path + key
-        yield from keys_of_file(item, f"{path}{key}.")
+        yield from keys_of_file([*item.values()] if key == "accounts" else item, f"{path}{key}.")
 
 
 def test_some_history_has_each_key_of_the_deployment_file() -> None:

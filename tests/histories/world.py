@@ -189,7 +189,8 @@ class World:
 
     def read_access(self) -> None:
         """Gives the application the present addresses, password and CA."""
-        urls = self.computer.run("url", "--reveal", "--json")
+        account = ["--account", "shop"] if "accounts" in self.setup else []
+        urls = self.computer.run("url", *account, "--reveal", "--json")
         if urls.ok and urls.json["urls"]:
             self.access = Access.from_urls(urls.json, self.file.get("sentinel_auth") == "none")
             self.computer.secrets |= {self.access.login.password} - {""}

@@ -1,7 +1,8 @@
-"""Keeps applications away from a half-filled database: while all keys are replaced, their ACL user may use none.
+"""Keeps applications away from a half-filled database: while all keys are replaced, their ACL users may use none.
 
-The user's rules are stored in its only key pattern. So any later restore can bring them back, whatever has ended this
-one. The aclfile does not change, so a restart and ``redkeep apply`` bring them back too.
+On a running server, a user's rules are stored in its only key pattern. So any later restore can bring them back,
+whatever has ended this one. For a server that restarts, the aclfile switches the users off instead: with fewer rights
+for ``default``, it would skip the transactions in its append-only file. ``redkeep apply`` undoes both.
 """
 
 from __future__ import annotations
@@ -11,17 +12,20 @@ import contextlib
 from collections.abc import Awaitable, Mapping
 
 from redkeep.errors import RedkeepError, WireError
+from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.saving import catch_up, written_offsets
 from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
-from redkeep.planning.hostfiles.acl import APP, CLOSED
+from redkeep.planning.hostfiles.acl import ACCOUNT_MARK, APP, CLOSED, CLOSED_MARK, is_account
+from redkeep.planning.hostfiles.layout import Layout
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
 STAYS_CLOSED = tr(
-    "warning  until a restore has ended, applications are refused, except by a server that has "
-    "restarted. To let them use the incomplete keys: redkeep apply"
+    "warning  until a restore has ended, applications are refused. "
+    "To let them use the incomplete keys: redkeep apply"
 )
 
 
@@ -90,25 +94,44 @@ async def open_deployment_again(target: Primaries, settings: Mapping[str, str], 
     await asyncio.gather(*(_open_server(node.client) for node in target.nodes))
 
 
+async def close_files(host: Host, layout: Layout, *, closed: bool) -> None:
+    """Changes the aclfiles of the host's servers, which they read when they start."""
+    marks = {"MARK": CLOSED_MARK, "ACCOUNT": ACCOUNT_MARK}
+    await host.run(invocation("nodes/closeusers", BASE=layout.base, CLOSED=closed, **marks))
+
+
 async def close_server(client: Client) -> None:
-    rules = await _rules(client)
-    if not any(rule.startswith(CLOSED) for rule in rules):
-        stored = CLOSED + " ".join(rules).encode().hex()
-        # DBSIZE, SCAN and FLUSHALL name no key.
-        await client.call("ACL", "SETUSER", APP, "resetkeys", stored, "-@read", "-@write")
+    for name, words in await _application_users(client):
+        if not any(word.startswith(CLOSED) for word in words):
+            stored = CLOSED + " ".join(word for word in words if word[0] in "~%+-").encode().hex()
+            # DBSIZE, SCAN and FLUSHALL name no key.
+            await client.call(
+                "ACL", "SETUSER", name, "resetkeys", stored, "-@read", "-@write", *_back_on(words)
+            )
 
 
 async def _open_server(client: Client) -> None:
-    if stored := next((rule for rule in await _rules(client) if rule.startswith(CLOSED)), ""):
-        rules = bytes.fromhex(stored.removeprefix(CLOSED)).decode().split()
-        await client.call("ACL", "SETUSER", APP, "resetkeys", "-@all", *rules)
+    for name, words in await _application_users(client):
+        rules = _back_on(words)
+        if stored := next((word for word in words if word.startswith(CLOSED)), ""):
+            rules += ["resetkeys", "-@all", *bytes.fromhex(stored.removeprefix(CLOSED)).decode().split()]
+        if rules:
+            await client.call("ACL", "SETUSER", name, *rules)
 
 
-async def _rules(client: Client) -> list[str]:
-    """Returns the applications' rules for keys and commands, without selectors."""
+def _back_on(words: list[str]) -> list[str]:
+    """Returns the rules that undo ``close_files`` on a server that has started since. The mark has replaced ``nopass``."""
+    if CLOSED_MARK not in words:
+        return []
+    has_password = any(word[0] == "#" and word != CLOSED_MARK for word in words)
+    return ["on", f"!{CLOSED_MARK[1:]}" if has_password else "nopass"]
+
+
+async def _application_users(client: Client) -> list[tuple[str, list[str]]]:
+    """Returns the user ``default`` and the accounts, each with its rules, without selectors."""
     lines = map(replies.text, await client.call("ACL", "LIST"))
-    line = next(line for line in lines if line.split()[1] == APP)
-    return [word for word in line.partition(" (")[0].split() if word[0] in "~%+-"]
+    users = (line.partition(" (")[0].split() for line in lines if line.split()[1] == APP or is_account(line))
+    return [(name, words) for _, name, *words in users]
 
 
 def _others(target: Primaries) -> dict[str, Awaitable[Primary]]:

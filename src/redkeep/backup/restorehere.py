@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import shutil
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from redkeep.backup.create import host_for, take_while_locked
 from redkeep.backup.download import needs_redis, temporary_folders
 from redkeep.backup.hosts import record_owner, script_on
 from redkeep.backup.owners import Owner
+from redkeep.backup.restoreclosing import close_files
 from redkeep.backup.restoreguards import Examination
 from redkeep.backup.restorepart import Part, download_all
 from redkeep.backup.restorerequest import (
@@ -94,6 +96,10 @@ class _ThisComputer:
 
     async def put_request(self, request: dict[str, Any] | None) -> None:
         await self.deployment.unfinished.put(REQUEST_KEY, request)
+
+    async def close_files(self, closed: bool) -> None:
+        hosts, layout = self.deployment.fleet.reachable_hosts.values(), self.deployment.layout
+        await asyncio.gather(*(close_files(host, layout, closed=closed) for host in hosts))
 
     async def copy(self) -> Copied:
         return await self.part.copy()

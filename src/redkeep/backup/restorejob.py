@@ -24,6 +24,7 @@ from redkeep.backup.create import new_id, stored_backup, take_snapshot
 from redkeep.backup.download import temporary_folders
 from redkeep.backup.owners import Owner
 from redkeep.backup.reading import Script
+from redkeep.backup.restoreclosing import close_files
 from redkeep.backup.restoreguards import Examination
 from redkeep.backup.restoreguest import remove_guest
 from redkeep.backup.restoreloading import Loading
@@ -131,7 +132,7 @@ class _Host:
             *(self.examine, self.make_room, self.take, self.put_request, self.copy, self.put_owner),
             *(self.stage, loading.unstage, loading.hold_replicas, loading.load, loading.end_load),
         )
-        member.functions = {function.__name__: function for function in functions}
+        member.functions = {function.__name__: function for function in (*functions, self.close_files)}
 
     def require_same_record(self) -> None:
         """The lock was free for a moment between the operator's checks and the start of this job."""
@@ -199,6 +200,10 @@ class _Host:
             self._record["requests"] = {name: each for name, each in requests.items() if each is not None}
             self._record["generation"] += 1
             await self._local.write([unfinished_file(self.layout, self._record)])
+
+    async def close_files(self, closed: bool) -> None:
+        if self._record:
+            await close_files(self._local, self.layout, closed=closed)
 
     async def copy(self) -> Any:
         return (await self._part.copy() if self._part else Copied()).as_json()
@@ -345,6 +350,9 @@ class _Hosts:
 
     async def put_request(self, request: dict[str, Any] | None) -> None:
         await self._team.each("put_request", request)
+
+    async def close_files(self, closed: bool) -> None:
+        await self._team.each("close_files", closed)
 
     async def copy(self) -> Copied:
         return sum(map(Copied.from_json, await self._team.each("copy")), Copied())

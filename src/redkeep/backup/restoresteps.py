@@ -48,6 +48,9 @@ class Place(Protocol):
     async def put_request(self, request: dict[str, Any] | None) -> None:
         """Records on all hosts that a restore is unfinished, or that none is."""
 
+    async def close_files(self, closed: bool) -> None:
+        """``close_files`` of ``restoreclosing.py`` on all hosts."""
+
     async def copy(self) -> Copied:
         """``Part.copy`` for all snapshots."""
 
@@ -141,6 +144,7 @@ async def _replace_all(
     place.begin()
     await place.put_request({"id": plan.arguments, "kept": result.replaced_keys_copy})
     try:
+        await place.close_files(True)
         replicas = await close_deployment(target)
         await _flush(target)
         result.unsaved_writes = max(0, await write_commands(target) - writes_before)
@@ -153,6 +157,17 @@ async def _replace_all(
         await wait_for_replicas(target, replicas, emit)
         if result.loaded_files:
             await place.end_load()
+        try:
+            await place.close_files(False)
+        except RedkeepError as error:
+            emit(
+                Note(
+                    tr(
+                        "warning  a server that restarts might refuse applications: {reason}. Run: redkeep apply",
+                        reason=error.what,
+                    )
+                )
+            )
         await open_deployment_again(target, plan.settings, emit)
     except BaseException as error:
         if isinstance(error, WireError) and "again" not in error.next:

@@ -166,6 +166,13 @@ def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:
     """Adds the servers' password to ``access``, if it has none and the deployment file says ``adopted: true``."""
     if access.password or not spec.adopted:
         return access
+    if (
+        not spec.application.enabled and not access.user
+    ):  # a released deployment, whose user default is switched off
+        from redkeep.usecases.url import ACL_USERS, stored_password
+
+        if password := stored_password(spec, file, "admin"):
+            return replace(access, user=ACL_USERS["admin"], password=password)
     return replace(access, password=_adopted_password(spec, file))
 
 

@@ -47,6 +47,15 @@ LanguageOption = Annotated[
     ),
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print the result as one JSON document.")]
+AccountOption = Annotated[
+    str,
+    typer.Option(
+        "--account",
+        metavar="NAME",
+        help="Log in with this account of the deployment file.",
+        show_default=False,
+    ),
+]
 YesOption = Annotated[
     bool,
     typer.Option(

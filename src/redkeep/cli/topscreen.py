@@ -42,6 +42,7 @@ def top_text(report: TopReport, rows: int = _ROWS, *, advice: bool = True) -> st
         _commands(report, rows),
         _keys(_HOT_KEYS, report.hot_keys, rows),
         _keys(_LARGE_KEYS, report.large_keys, (rows + 1) // 2),
+        _accounts(report, rows),
         _clients(report, rows),
         _servers(report.servers, rows * 2),
     ):
@@ -125,10 +126,28 @@ def _keys(title: str, keys: Sequence[KeyRow], limit: int) -> list[str]:
     )
 
 
+def _accounts(report: TopReport, limit: int) -> list[str]:
+    if all(
+        account.name in ("default", "redkeep", "gate", "watch", "endpoint") for account in report.accounts
+    ):
+        return []
+    rows = [
+        (
+            a.name,
+            "" if a.calls_per_second is None else _number(a.calls_per_second),
+            *map(_number, (a.connections, a.active)),
+            a.last_command,
+        )
+        for a in report.accounts
+    ]
+    calls = tr("calls/s") if any(row[1] for row in rows) else ""
+    return _table((tr("ACCOUNTS"), calls, tr("open"), tr("active"), tr("last")), rows, limit, left=(0, 4))
+
+
 def _clients(report: TopReport, limit: int) -> list[str]:
     rows = [
         (
-            f"{c.address} {c.name}",
+            " ".join(filter(None, (c.address, c.name, "" if c.user in ("", "default") else f"({c.user})"))),
             *map(_number, (c.connections, c.idle, c.blocked, c.new_per_second)),
             human(c.buffer_bytes),
             c.last_command,

@@ -40,6 +40,7 @@ class Library:
     stack: str = ""
     aliases: tuple[str, ...] = ()
     unsupported_modes: tuple[str, ...] = ()
+    sends_user_name: bool = True
 
     @property
     def password_expression(self) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from importlib.resources import files
 from typing import Any
+from urllib.parse import quote
 
 from redkeep.clients.libraries import PASSWORD_VARIABLE, Library
 from redkeep.clients.template import render
@@ -36,6 +37,9 @@ class ConnectionDetails(Value):
     password: str | None = field(repr=False)
     #: the result of ``client_timeouts`` in ``timeouts.py``
     timeouts: Mapping[str, float]
+    #: empty for the user ``default``
+    account: str = ""
+    database: int = 0
 
 
 class SettingsFile(Value):
@@ -53,6 +57,13 @@ def settings(library: Library, details: ConnectionDetails) -> tuple[SettingsFile
     if details.mode in library.unsupported_modes:
         what = tr("{library} cannot use a Cluster", library=library.title.partition(" (")[0])
         hint = tr("create a separate deployment with mode: sentinel for this application")
+        raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
+    if details.account and not library.sends_user_name:
+        what = tr(
+            "the settings for {library} cannot send a user name, so they cannot use an account",
+            library=library.name,
+        )
+        hint = tr("use the user default, or update the library")
         raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
     values = _values(library, details)
     return tuple(SettingsFile(name, render(_template(file), values)) for name, file in library.files.items())
@@ -101,6 +112,12 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
         "standalone": details.mode == "standalone",
         "tls": bool(details.ca),
         "login": details.needs_password,
+        "account": details.account,
+        "account_option": f"--account {details.account} " if details.account else "",
+        "user": details.account or "default",
+        "user_in_url": quote(details.account or "default", safe=""),
+        "database": details.database,
+        "db_argument": f"db={details.database}, " if details.database else "",
         "password_in_variable": password_in_variable,
         "password_argument": "password, " if details.needs_password else "",
         "password_parameter": "String password, " if details.needs_password else "",

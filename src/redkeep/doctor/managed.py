@@ -36,7 +36,7 @@ from redkeep.run.health import assess
 from redkeep.run.loadfailures import start_logs
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.unfinished import MIGRATE, migration_status
-from redkeep.wire.client import NO_ANSWER, Client, Login, Opener, direct
+from redkeep.wire.client import NO_ANSWER, Client, Opener, direct
 
 
 async def examine_deployment(
@@ -193,12 +193,12 @@ def _visitor(
 
     It gets only the application's password, which is enough to read a server's run ID.
     """
-    password = deployment.secrets.app
+    login = deployment.app_login
     policy = PasswordPolicy(frozenset(a.host for a in addresses), allow_clear_text=allow_clear_text)
     tls = deployment.fleet.tls
     return Visitor(
         policy,
-        {None: Login("default", password)} if password else {},
+        {None: login} if login.password else {},
         frozenset(addresses),
         tls=tls is not None,
         context=tls,

@@ -8,7 +8,7 @@ from typing import Any
 from redkeep.doctor.rulehelpers.usagetexts import measured
 from redkeep.doctor.rules import load_findings
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.slots import key_slot
 from redkeep.model.topology import Unreachable
@@ -16,7 +16,7 @@ from redkeep.model.usage import CrowdedSlot, KeyUse, Usage
 from redkeep.model.values import Value
 from redkeep.observe.usage import servertime
 from redkeep.observe.usage.bottlenecks import cost, is_starved, recent_slow_commands
-from redkeep.observe.usage.clients import IDLE_S, client_groups, max_clients
+from redkeep.observe.usage.clients import IDLE_S, ClientGroup, client_groups, is_application, max_clients
 from redkeep.observe.usage.shards import outliers, slot_count
 from redkeep.observe.usage.summary import replaced_primaries, summary_line
 
@@ -54,6 +54,17 @@ class ClientRow(Value):
     blocked: int
     new_per_second: float
     buffer_bytes: int
+    last_command: str
+    user: str = ""
+
+
+class AccountRow(Value):
+    name: str
+    connections: int
+    #: the connections that have sent a command in the last seconds
+    active: int
+    #: ``None`` if the engine does not count the commands of a connection
+    calls_per_second: float | None
     last_command: str
 
 
@@ -98,6 +109,8 @@ class TopReport(Value):
     clients: tuple[ClientRow, ...]
     servers: tuple[ServerRow, ...]
     not_seen: tuple[str, ...]
+    #: by ACL user, the busiest first
+    accounts: tuple[AccountRow, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         shards = [s.as_json() for s in self.servers if s.role == "primary" and not s.replaced_by]
@@ -121,6 +134,7 @@ def top_report(checkup: Checkup) -> TopReport:
         _clients(servers),
         tuple(_server_row(n, usage, uneven.get(n.name, ()), replaced.get(n.name)) for n, usage in servers),
         tuple(_not_seen(checkup)),
+        _accounts(servers),
     )
 
 
@@ -175,12 +189,27 @@ def _clients(servers: Sequence[tuple[Node, Usage]]) -> tuple[ClientRow, ...]:
             sum(per_new_connection[c["node"]] for c in group.members if "new" in c),
             group.buffer_bytes,
             group.last_command,
+            group.most_common("user"),
         )
         for group in groups
     ]
     # A client that opens many connections, or has a large buffer, must not be hidden by the large pools of others.
     rows.sort(key=lambda row: -(row.connections + row.new_per_second + row.buffer_bytes / 10_000))
     return tuple(rows[:_MAX_ROWS])
+
+
+def _accounts(servers: Sequence[tuple[Node, Usage]]) -> tuple[AccountRow, ...]:
+    connections = (c for node, usage in servers for c in _connections(node, usage) if is_application(c))
+    counted = [usage for _, usage in servers if usage.calls_by_user]
+    rows = []
+    for name, members in by_key((c.get("user", ""), c) for c in connections).items():
+        active = [c for c in members if number(c.get("idle")) < IDLE_S]
+        rate = sum(usage.calls_by_user.get(name, 0) / usage.seconds for usage in counted) if counted else None
+        last = ClientGroup("", "", tuple(active or members)).last_command
+        rows.append(AccountRow(name, sum("closed" not in c for c in members), len(active), rate, last))
+    return tuple(
+        sorted((r for r in rows if r.name), key=lambda r: (-(r.calls_per_second or 0), -r.active, r.name))
+    )
 
 
 def _connections(node: Node, usage: Usage) -> Iterator[dict[str, str]]:

@@ -206,7 +206,7 @@ async def _build_client(
         return
     library = find(name)
     program = clientprograms.require_program(library.name)
-    settings = await client_settings.client(spec, file, library, approve=approve)
+    settings = await client_settings.client(spec, file, library, approve=approve, for_drill=True)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
         emit(Note(tr("building a program with {title}; the first build downloads it", title=library.title)))
         texts = {f.name: f.text for f in settings.files}

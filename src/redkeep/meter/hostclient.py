@@ -56,7 +56,7 @@ async def connect_from_host(
 
     Raises ``RedkeepError`` if no primary can be found or reached.
     """
-    login = Login("default", access.password or "")
+    login = Login(access.user, access.password or "")
 
     async def open_client(host: str, port: int) -> Client:
         return await Client.open(

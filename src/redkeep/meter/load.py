@@ -36,6 +36,7 @@ class AppAccess(Value):
     primary_name: str = ""
     password: str | None = field(default=None, repr=False)
     ca: str = ""  # path of the CA file; empty without TLS
+    user: str = "default"
 
 
 @dataclass
@@ -207,6 +208,7 @@ async def connect(access: AppAccess) -> Any:
     from redis.backoff import NoBackoff
 
     common: dict[str, Any] = {
+        "username": None if access.user == "default" else access.user,
         "password": access.password,
         "socket_timeout": CLIENT_TIMEOUT_SECONDS,
         "socket_connect_timeout": CLIENT_TIMEOUT_SECONDS,

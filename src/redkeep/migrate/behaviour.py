@@ -17,6 +17,7 @@ from redkeep.migrate.checks import missing_modules
 from redkeep.migrate.compatibility import used_commands
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import command_calls, missing_commands, optional
+from redkeep.migrate.users import accounts_are_applied, missing_logins
 from redkeep.model.commands import allowed_commands, command_categories
 from redkeep.model.deploymentfile.editing import entry_line, with_entries, yaml_value
 from redkeep.model.deploymentfile.spec import Eviction, Spec
@@ -104,11 +105,17 @@ async def changed_settings(sides: Sides) -> list[Change]:
     """Compares the old server with the deployment file. Raises ``RefusedError`` if the file must be applied first."""
     spec, old, running = sides.deployment.spec, await _settings_of(sides.old), await _settings_of(sides.new)
     changes = [*_compare(sides, old, running | dict(sides.new_node.settings)), *await _denied_commands(sides)]
+    for name, effect, entry in await missing_logins(sides):
+        changes.append(
+            Change(tr("user {name}", name=name), tr("can log in"), tr("cannot log in"), effect, *entry)
+        )
     if not sides.resumed and not sides.deployment.unfinished.was_applied(spec):
         names = {change.name for change in changes}
         pending = [change.name for change in _compare(sides, old, running) if change.name not in names]
         if spec.application.deny and not await _denies_as_written(sides):
             pending.append("application")
+        if not await accounts_are_applied(sides):
+            pending.append("accounts")
         if pending:
             raise RefusedError(
                 tr(
@@ -273,10 +280,11 @@ async def behaviour_warnings(sides: Sides) -> list[str]:
         warnings.append(
             tr("the old server refuses COMMAND INFO, so its hidden or renamed commands are not known")
         )
-    if old.engine.version >= Version(6) and await optional(old.client, "ACL", "USERS") is None:
+    if old.engine.version >= Version(6) and await optional(old.client, "ACL", "LIST") is None:
         warnings.append(
             tr(
-                "the old server does not list its users, which are not copied: applications must log in as {user}",
+                "the old server does not list its users, which are not copied: write them under "
+                "`accounts`, or log in as {user}",
                 user=APP,
             )
         )

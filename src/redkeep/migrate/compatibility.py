@@ -13,9 +13,7 @@ from redkeep.keys.primaries import Primary, primaries_at_url
 from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import command_calls, optional
-from redkeep.model.finding import listed
 from redkeep.model.slots import key_slot
-from redkeep.planning.hostfiles.acl import APP
 from redkeep.wire import replies
 from redkeep.wire.nodedetails import QUEUES, job_queues
 
@@ -50,15 +48,6 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
     If ``sample_seconds`` is not 0, it also records the applications' commands with MONITOR for that time.
     """
     old, warnings = sides.old, []
-    users = {replies.text(name) for name in await optional(old.client, "ACL", "USERS") or ()} - {APP}
-    if users:
-        warnings.append(
-            tr(
-                "users are not copied ({users}): applications must log in as {user}",
-                users=listed(sorted(users)),
-                user=APP,
-            )
-        )
     if old.info.get("config_file") == "":
         warnings.append(
             tr(

@@ -54,6 +54,7 @@ class Capability(Enum):
 
     ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules can forbid one subcommand (-config|set)"
     ACL_SELECTORS = (7, 0), (7, 2), "ACL rules can contain selectors"
+    ACL_DATABASES = None, (9, 1), "ACL rules can name databases (db=1)"
     CLIENT_SETINFO = (7, 2), (7, 2), "CLIENT SETINFO"
     ATOMIC_MIGRATION_SOURCE = None, (9, 0), "CLUSTER MIGRATESLOTS on the source"
     ATOMIC_MIGRATION_TARGET = (8, 4), None, "CLUSTER MIGRATION IMPORT on the destination"

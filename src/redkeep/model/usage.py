@@ -96,6 +96,8 @@ class Usage(Value):
     new_clients: tuple[Connection, ...] = ()
     #: the bytes of the replies to this measurement
     own_bytes: int = 0
+    #: user -> the commands of its connections that were still open at the second reading; empty if they are not counted
+    calls_by_user: Mapping[str, int] = field(default_factory=dict)
     #: the keys that are used most often, the hottest first
     hot_keys: tuple[KeyUse, ...] = ()
     #: the keys of large replies, then the largest keys in use

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from redkeep.messages import tr
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
+from redkeep.planning.accountrights import account_changes
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, needs_no_password, revoked_rights
 from redkeep.planning.hostfiles.redisconf import event_flags
@@ -29,6 +30,7 @@ def application_changes(
         *(line for old, new in switchovers for line in change_of_primary(desired, old, new)),
         *_all_seeds_removed(desired, observed),
         *_lost_rights(desired, observed, plan, rotating),
+        *account_changes(desired, observed, rotating),
         *_lost_settings(desired, observed),
     ]
     return tuple(dict.fromkeys(changes))

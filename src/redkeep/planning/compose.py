@@ -15,6 +15,7 @@ from redkeep.model.values import Value
 from redkeep.planning.datadisk import data_folders
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles import acl, redisconf, units
+from redkeep.planning.hostfiles.accountacl import account_users
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.unixsocket import socket_settings, with_socket
@@ -219,7 +220,13 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     settings: dict[str, str] = {}
     if sentinel:
         passwordless = spec.sentinel_auth == "none"
-        users = acl.sentinel_users(engine, secrets, gate_rules=gate_rules, passwordless=passwordless)
+        users = acl.sentinel_users(
+            engine,
+            secrets,
+            gate_rules=gate_rules,
+            passwordless=passwordless,
+            default_on=spec.application.enabled,
+        )
         initial_config = redisconf.sentinel_file(
             spec,
             network,
@@ -247,6 +254,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     owner = layout.user or "root"
     files = []
     if users:
+        users += account_users(spec, engine, secrets, sentinel=sentinel)
         users = (*users, *inputs.unmanaged_users.get(placed.name, ()))
         files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
     if not sentinel:

@@ -14,7 +14,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import in_creation
 from redkeep.planning.datadisk import move_reason, resolved_data_folder
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import acl_changes
+from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings, same_value
 from redkeep.planning.provision import is_displaced
 from redkeep.planning.rollingrestart import rolling_restart
@@ -45,7 +45,7 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason
             continue  # the restart loads all settings, and the old engine might not support the new ones
-        if acl_changes(node.acl, view.acl, view.engine):
+        if acl_changes(node.acl, view.acl, view.engine) or removed_accounts(node.acl, view.acl):
             yield node.step("settings", "set-users", tr("the users differ from the deployment's"))
         certificate = desired.hosts[node.host].certificate
         old_certificate = bool(certificate and view.certificate and view.certificate != certificate)

@@ -17,6 +17,7 @@ from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import alternative_to
+from redkeep.model.deploymentfile.editing import entry_line
 from redkeep.model.engine import Capability, Engine, Version
 from redkeep.model.finding import listed
 from redkeep.model.plan import Step
@@ -26,12 +27,13 @@ from redkeep.model.serverdefaults import with_usual_names
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import ClusterView, HostFacts, NodeView, Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import APP, acl_changes, needs_no_password
+from redkeep.planning.hostfiles.acl import APP, acl_changes, is_account, needs_no_password
 from redkeep.planning.oldservers.differences import setting_differences
 from redkeep.planning.oldservers.members import listens_on
 from redkeep.planning.oldservers.obstacles import IN_CONTAINER, cannot_take_over, modules_of, obstacles
 from redkeep.planning.oldservers.peeraddresses import check_peer_addresses
 from redkeep.planning.oldservers.sharedlogin import needs_shared_login, predates_users, with_all_rights
+from redkeep.planning.oldservers.users import old_users
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.switchover import PrimaryChange, is_primary, replicas_of, switchover_step
 from redkeep.planning.upgrade import check_upgrade
@@ -144,7 +146,9 @@ def preparation_commands(desired: Desired, observed: Observed, node: DesiredNode
     if node.name not in observed.adopted or view is None:
         return []
     shared_login = needs_shared_login(observed)
-    wanted = () if predates_users(view) else (u for u in node.acl if u.split()[1] != APP)
+    wanted = (
+        () if predates_users(view) else (u for u in node.acl if u.split()[1] != APP and not is_account(u))
+    )
     if _is_upgrade(view.engine, node.engine):  # the old version refuses rules for commands that it lacks
         wanted = (with_all_rights((line,))[0] for line in wanted)
     commands = [("ACL", "SETUSER", *line.split()) for line in acl_changes(wanted, view.acl, view.engine)]
@@ -183,6 +187,9 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
             raise cannot_take_over(spec, observed.views, name, "; ".join(dict.fromkeys(reasons)))
     if any(n.network.tls for n in desired.nodes):
         raise _refused(tr("TLS cannot be turned on during a takeover"), spec.name, tr("write tls: false"))
+    if not spec.application.enabled:
+        hint = tr("remove `enabled: false` from `application` until the takeover has ended")
+        raise _refused(tr("a takeover needs the user default"), spec.name, hint)
     if extra := [n.name for n in desired.leaving if n.host not in desired.lost_hosts]:
         names = ", ".join(extra)
         raise _refused(
@@ -277,7 +284,11 @@ def _problems(desired: Desired, observed: Observed, node: DesiredNode, view: Nod
         )
     our_passwords = {line.split()[1]: {w for w in line.split() if w[0] == "#"} for line in node.acl}
     for _, name, *rules in map(str.split, view.acl):
-        if name != APP and name in our_passwords and our_passwords[name].isdisjoint(rules):
+        if (
+            name not in (APP, *spec.accounts)
+            and name in our_passwords
+            and our_passwords[name].isdisjoint(rules)
+        ):
             yield tr("it has a user {name}, and Redkeep needs that name", name=name)
     if node.sentinel:
         if [e.name for e in view.monitored] != [spec.name]:
@@ -387,6 +398,28 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     )
     yield from setting_differences(desired, observed)
     yield from _starter_notes(desired, observed)
+
+
+def user_notes(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields a note for each user of the old servers that the deployment file does not turn into an account."""
+    notes = {}
+    for node, view in desired.answering_servers(observed):
+        lines = view.acl if node.name in observed.adopted else ()
+        for user in old_users(lines, view.engine, node.engine, sentinels=bool(desired.sentinels)):
+            if user.account:
+                line = entry_line(("accounts", user.name), user.account)
+                notes[user.name] = tr(
+                    "the user {name} stays as it is. To make it an account, write {line}",
+                    name=user.name,
+                    line=line,
+                )
+            else:
+                notes[user.name] = tr(
+                    "the user {name} stays as it is, and is no account: {reason}",
+                    name=user.name,
+                    reason=user.difference,
+                )
+    yield from (note for name, note in notes.items() if name not in desired.spec.accounts)
 
 
 def _starter_notes(desired: Desired, observed: Observed) -> Iterator[str]:

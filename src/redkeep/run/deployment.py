@@ -26,7 +26,8 @@ from redkeep.model.values import Value
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired
 from redkeep.planning.enginerecord import EngineRecord, completed
-from redkeep.planning.hostfiles.acl import ADMIN, APP, Secrets, users_to_keep
+from redkeep.planning.hostfiles.accountacl import tester_password
+from redkeep.planning.hostfiles.acl import ADMIN, APP, TESTER, Secrets, users_to_keep
 from redkeep.planning.hostfiles.iptables import chain_name, uses_iptables
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import nftables_table_name
@@ -144,6 +145,9 @@ class Deployment:
 
     @property
     def app_login(self) -> Login:
+        """The login with which Redkeep tests what applications see. Its keys must start with ``redkeep:``."""
+        if not self.spec.application.enabled:
+            return Login(TESTER, tester_password(self.secrets.admin))
         return Login(APP, self.secrets.app or "")
 
     @property
@@ -360,7 +364,7 @@ class Deployment:
 
     @property
     def _old_login(self) -> Login:
-        return replace(self.app_login, user="")  # Redis 5 has no user names
+        return Login("", self.secrets.app or "")  # Redis 5 has no user names
 
     @property
     def _hand_built_nodes(self) -> frozenset[str]:

@@ -68,7 +68,8 @@ def app_access(deployment: Deployment, state: State) -> AppAccess:
         servers=tuple((n.network.for_clients, n.port) for n in state.desired.servers),
         sentinels=tuple((n.network.for_clients, n.port) for n in state.desired.sentinels),
         primary_name=spec.name,
-        password=deployment.secrets.app,
+        password=deployment.app_login.password or None,
+        user=deployment.app_login.user,
         ca=str(deployment.local_state.ca_file) if encrypted else "",
     )
 

@@ -27,6 +27,7 @@ from redkeep.state.secrets.hostsecrets import load_from_hosts
 from redkeep.state.secrets.passwords import (
     read_external,
     require_same_backup_key,
+    with_accounts,
     with_backup_key,
     with_external_passwords,
 )
@@ -60,7 +61,7 @@ async def open_deployment(
     async with contextlib.AsyncExitStack() as stack:
         if sessions is not None:
             stack.push_async_callback(sessions.close)
-        external = read_external(spec.passwords, str(file))
+        external = read_external(spec.passwords, str(file), spec.accounts)
         # remote hosts need systemd; on this computer it is optional
         systemd = not spec.is_local or (
             base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240 - /run is in memory
@@ -96,6 +97,7 @@ async def open_deployment(
         stored = local_state.load_secrets()
         save_state = save_state and stored is not None
         secrets_file = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)
+        secrets_file = with_accounts(secrets_file, spec.accounts, external)
         secrets_file = with_external_passwords(secrets_file, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")

@@ -188,6 +188,8 @@ def _digest(spec: Spec) -> str:
     # A file without ``data_dir`` keeps the digest that releases without this key have stored.
     unused: dict[str, Any] = {"hosts": {i: {"data_dir"} for i, h in enumerate(spec.hosts) if not h.data_dir}}
     unused |= {} if spec.data_dir else {"data_dir": True}
+    unused |= {} if spec.accounts else {"accounts": True}
+    unused |= {"application": {"enabled"}} if spec.application.enabled else {}
     return hashlib.sha256(spec.model_dump_json(exclude=unused).encode()).hexdigest()
 
 

@@ -27,6 +27,7 @@ from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
 from redkeep.run.fleet import Fleet
 from redkeep.run.opening import open_deployment
+from redkeep.usecases.accounts import account_password, chosen_account
 from redkeep.usecases.clilines import lines_by_node
 
 #: Timeout in seconds for connecting from a host to a server on that host.
@@ -36,9 +37,17 @@ _OUTPUT_OPTIONS = frozenset({"--raw", "--no-raw", "--csv", "--json", "--quoted-j
 
 
 async def cli(
-    spec: Spec, file: Path, words: Sequence[str], *, approve: Approve, emit: Emit, user: str = "admin"
+    spec: Spec,
+    file: Path,
+    words: Sequence[str],
+    *,
+    approve: Approve,
+    emit: Emit,
+    user: str = "admin",
+    account: str = "",
 ) -> int:
     """Returns the exit status of the client. ``words`` are the arguments ``[NODE or HOST] [COMMAND ...]``."""
+    account = chosen_account(spec, account, user)
     program = (
         shutil.which(f"{spec.engine.flavor}-cli") or shutil.which("valkey-cli") or shutil.which("redis-cli")
     )
@@ -56,6 +65,9 @@ async def cli(
         node, command = await _pick_node(state, words, deployment.fleet)
         password = deployment.secrets.app if user == "app" else deployment.secrets.admin
         options = ["--user", APP if user == "app" else ADMIN] if password else []
+        if account:
+            password, options = account_password(deployment, account), ["--user", account]
+            options += ["-n", str(database)] if (database := spec.accounts[account].database) else []
         if state.tls.on:
             options += ["--tls", "--cacert", str(deployment.local_state.ca_file)]
 

@@ -13,6 +13,8 @@ from redkeep.messages import joined, tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.values import Value
+from redkeep.planning.hostfiles.acl import TESTER
+from redkeep.usecases.accounts import chosen_account
 from redkeep.usecases.url import url
 
 
@@ -52,10 +54,19 @@ def libraries() -> list[dict[str, str]]:
 
 
 async def client(
-    spec: Spec, file: Path, library: Library, *, approve: Approve, reveal: bool = False
+    spec: Spec,
+    file: Path,
+    library: Library,
+    *,
+    approve: Approve,
+    reveal: bool = False,
+    account: str = "",
+    for_drill: bool = False,
 ) -> ClientSettings:
     """Returns the settings for the running deployment. Raises ``UsageError`` before the first ``apply``."""
-    if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
+    as_tester = for_drill and not spec.application.enabled  # the drill sets the password
+    account = TESTER if as_tester else chosen_account(spec, account)
+    if not account and spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
             tr(
                 "the client settings would send the password to the Sentinels, which have none (sentinel_auth: none)"
@@ -65,7 +76,14 @@ async def client(
                 "once all applications send the password, set sentinel_auth: password, then run redkeep apply"
             ),
         )
-    urls = await url(spec, file, approve=approve, reveal=reveal)
+    urls = await url(
+        spec,
+        file,
+        approve=approve,
+        reveal=reveal,
+        account="" if as_tester else account,
+        user="watch" if as_tester else "app",
+    )
     details = ConnectionDetails(
         deployment=spec.name,
         mode=spec.mode,
@@ -75,5 +93,7 @@ async def client(
         needs_password=urls.password is not None,
         password=urls.password if reveal else None,
         timeouts=client_timeouts(spec.timing),
+        account=account,
+        database=urls.database,
     )
     return ClientSettings(library, spec.mode, settings(library, details))

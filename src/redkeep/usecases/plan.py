@@ -16,6 +16,7 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.accountrights import account_lines
 from redkeep.planning.applicationchanges import application_changes, new_seeds_note
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.datadisk import check_data_disks
@@ -34,7 +35,7 @@ from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
 from redkeep.planning.switchover import primary_hints
-from redkeep.planning.takeover import check_takeover
+from redkeep.planning.takeover import check_takeover, user_notes
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
@@ -84,6 +85,8 @@ class PlanReport(Value):
     problems: tuple[Finding, ...] = ()
     #: the server software, and why it was chosen
     engine: Option | None = None
+    #: what each account can do and still see
+    accounts: tuple[str, ...] = ()
 
     @property
     def is_new(self) -> bool:
@@ -110,7 +113,7 @@ class PlanReport(Value):
             "security_group": [r.as_json() for r in self.firewall_rules],
             "security_group_commands": self.security_group_commands,
             "notes": [*self.detected_addresses, *self.notes],
-            **self.as_dict("problems", "engine"),
+            **self.as_dict("problems", "engine", "accounts"),
         }
 
 
@@ -185,6 +188,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
         applications=application_impact(deployment, state, steps),
         hosts_with_old_servers=hosts_with_old_servers,
         engine=deployment.engine_option,
+        accounts=account_lines(spec, deployment.expected_engine),
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),
@@ -220,6 +224,7 @@ def _notes(
     if any(step.action == "start" for step in steps):
         yield from firewall_notes(state.desired, observed)
     yield from deployment.local_state.notes
+    yield from user_notes(state.desired, observed)
     yield from unreachable_host_notes(state.desired, observed)
     if existing and not identities(observed.hosts) and not observed.adopted:
         yield tr("these servers run without Redkeep (redkeep release): redkeep apply manages them again")

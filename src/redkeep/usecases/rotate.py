@@ -16,7 +16,7 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.acl import ROLES
+from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ROLES, account_role, is_application_role
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
@@ -32,6 +32,7 @@ from redkeep.state.secrets.rotation import (
     waiting_roles,
 )
 from redkeep.state.secrets.secretsfile import CA, DONE, END, USE, make_password
+from redkeep.usecases.accounts import check_account
 from redkeep.usecases.apply import run_plan
 
 ALL = "all"
@@ -55,8 +56,21 @@ class RotateResult(Verified, Value):
     def names(self) -> str:
         return describe_roles(self.roles, "old " if self.finished else "")
 
+    @property
+    def accounts(self) -> list[str]:
+        """The accounts whose old password still works."""
+        return [role.removeprefix(ACCOUNT_ROLE) for role in self.waiting if role.startswith(ACCOUNT_ROLE)]
+
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("roles", "finished", "waiting", "ca", "seconds", "steps", "verified")
+
+
+def named_roles(spec: Spec, words: Sequence[str], accounts: Sequence[str]) -> list[str]:
+    """Returns the roles for the command's arguments and its ``--account`` options. An argument may name an account too."""
+    for name in accounts:
+        check_account(spec, name)
+    roles = [account_role(w) if w in spec.accounts and w not in _VALID_ARGUMENTS else w for w in words]
+    return [*roles, *map(account_role, accounts)]
 
 
 async def rotate(
@@ -75,7 +89,9 @@ async def rotate(
         if unfinished:
             roles, phases = unfinished, deployment.secrets_file.phases
             # in these phases, the interrupted command was ``rotate --finish``
-            revoked = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
+            revoked = phases.get(CA) in (USE, END, DONE) or any(
+                is_application_role(role) and phase in (END, DONE) for role, phase in phases.items()
+            )
             approval = Approval(
                 "ordinary", tr("continue the interrupted change of {roles}?", roles=describe_roles(roles))
             )
@@ -98,6 +114,16 @@ async def rotate(
             if not roles:
                 return RotateResult((), revoke, (), "", time.monotonic() - started, (), ())
             approval = _finish_question(roles) if revoke else _start_question(roles, spec)
+        for name, account in spec.accounts.items():
+            if account.password_sha256 and account_role(name) in roles:
+                emit(
+                    Note(
+                        tr(
+                            "warning  the passwords of accounts.{name}.password_sha256 work until you remove that key",
+                            name=name,
+                        )
+                    )
+                )
         await confirm(approve, approval, next=tr("run the command again"))
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
@@ -122,9 +148,10 @@ def _select_roles(
 
     A role that cannot be rotated raises ``RefusedError`` if the user named it, and is skipped if the user gave ``all``.
     """
-    choices = ", ".join(_VALID_ARGUMENTS)
+    accounts = [*map(account_role, deployment.spec.accounts)]
+    choices = ", ".join([*_VALID_ARGUMENTS, *accounts])
     for word in wanted:
-        if word not in _VALID_ARGUMENTS:
+        if word not in (*_VALID_ARGUMENTS, *accounts):
             raise UsageError(
                 tr("no such password: {word}", word=word),
                 where="redkeep rotate",
@@ -141,7 +168,7 @@ def _select_roles(
         )
         raise UsageError(tr("rotate which password?"), where="redkeep rotate", next=hint)
     roles = []
-    for role in (*ROLES, CA) if everything else dict.fromkeys(wanted):
+    for role in (*ROLES, *accounts, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.secrets_file.external_roles:
             text = tr("the password of {role} comes from a source set in the deployment file", role=role)
             hint = tr("change the password at that source, then run redkeep apply")
@@ -155,7 +182,12 @@ def _select_roles(
             roles.append(role)
             continue
         if not everything:
-            raise RefusedError(text, where="tls" if role == CA else f"passwords.{role}", next=hint)
+            key = (
+                f"accounts.{role.removeprefix(ACCOUNT_ROLE)}.password"
+                if role in accounts
+                else f"passwords.{role}"
+            )
+            raise RefusedError(text, where="tls" if role == CA else key, next=hint)
         if role != CA:
             emit(Note(tr("{role} is skipped: {reason}", role=role, reason=text)))
     return tuple(roles)
@@ -185,10 +217,11 @@ def _finish_question(roles: Sequence[str]) -> Approval:
 
 def _app_secrets(roles: Sequence[str], *, old: bool) -> str:
     """Describes the secrets in ``roles`` that applications use, as in "the old password and CA file"."""
-    if "app" in roles and CA in roles:
+    has_password = any(map(is_application_role, roles))
+    if has_password and CA in roles:
         return tr("the old password and CA file") if old else tr("the new password and CA file")
     if CA in roles:
         return tr("the old CA file") if old else tr("the new CA file")
-    if "app" in roles:
+    if has_password:
         return tr("the old password") if old else tr("the new password")
     return ""

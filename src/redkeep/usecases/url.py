@@ -17,9 +17,10 @@ from redkeep.planning.identity import stored_decisions
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.state.localstate import LocalState
+from redkeep.usecases.accounts import account_password, chosen_account
 
 User = Literal["app", "admin", "watch"]
-_ACL_USERS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
+ACL_USERS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
 
 
 class Endpoint(Value):
@@ -50,6 +51,9 @@ class Urls(Value):
     primary_name: str
     #: path of the CA file; empty without TLS
     ca: str
+    #: whether ``user`` is an account of the deployment file, and the only database that it can use
+    is_account: bool = False
+    database: int = 0
 
     @property
     def tls(self) -> bool:
@@ -59,7 +63,7 @@ class Urls(Value):
         """Returns the URLs of the servers with this role, or of all servers if ``role`` is empty."""
         password = self.password if self.revealed or self.password is None else "PASSWORD"
         return [
-            redis_url(address, user=self.user, password=password, tls=self.tls)
+            redis_url(address, user=self.user, password=password, tls=self.tls, database=self.database)
             for address, server_role in zip(self.servers, self.roles, strict=True)
             if role in ("", server_role)
         ]
@@ -117,17 +121,29 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     elif spec.mode == "cluster":
         lines.append(tr("Cluster nodes: {addresses}", addresses=",".join(str(e.address) for e in servers)))
     else:
-        url = redis_url(servers[0].address, user=APP, password=password, tls=tls)
+        url = redis_url(
+            servers[0].address, user=APP if spec.application.enabled else "NAME", password=password, tls=tls
+        )
         lines.append(f"URL: {url}")
-    if password:
+    if password and spec.application.enabled:
         lines.append(tr("user: default (or leave it empty). Show the password: redkeep url --reveal"))
+    if accounts := ", ".join(name for name, account in spec.accounts.items() if account.enabled):
+        lines.append(
+            tr(
+                "accounts: {accounts}. Show a password: redkeep url --account NAME --reveal",
+                accounts=accounts,
+            )
+        )
     if tls:
         lines.append(tr("TLS, with the CA file {ca_file}", ca_file=deployment.local_state.ca_file))
     return tuple(lines)
 
 
-async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False) -> Urls:
+async def url(
+    spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False, account: str = ""
+) -> Urls:
     """Returns the URLs for ``user``. Raises ``UsageError`` before the first ``apply``, which creates the passwords."""
+    account = chosen_account(spec, account, user)
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.local_state.ensure()  # the CA file must exist, because its path is printed
@@ -137,9 +153,10 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
             deployment.require_all_hosts(state)
         nodes = [e for e in endpoints(deployment, state) if e.address.host]
         secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
+        passwords = {"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}
         return Urls(
-            user=_ACL_USERS[user],
-            password={"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}[user],
+            user=account or ACL_USERS[user],
+            password=account_password(deployment, account) if account else passwords[user],
             revealed=reveal,
             mode=spec.mode,
             servers=tuple(e.address for e in servers),
@@ -147,10 +164,12 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
             sentinels=tuple(e.address for e in nodes if e.kind == "sentinel"),
             primary_name=spec.name if spec.mode == "sentinel" else "",
             ca=str(deployment.local_state.ca_file) if state.tls.on else "",
+            is_account=bool(account),
+            database=(account and spec.accounts[account].database) or 0,
         )
 
 
-def stored_password(spec: Spec, file: Path) -> str:
-    """Returns the application password from the local state, or an empty string."""
+def stored_password(spec: Spec, file: Path, role: str = "app") -> str:
+    """Returns a password from the local state, or an empty string."""
     stored = LocalState(file, spec.name).load_secrets()
-    return stored.passwords.get("app", "") if stored and spec.auth == "password" else ""
+    return stored.passwords.get(role, "") if stored and spec.auth == "password" else ""

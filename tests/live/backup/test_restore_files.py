@@ -159,7 +159,9 @@ def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path
         if moment != "restart":
             assert client.get("marker") == b"present"
             return
-        assert server.dbsize() == 2  # the restart has ended the refusal, so the server must not be empty
+        assert server.dbsize() == 2
+        with pytest.raises((redis.AuthenticationError, redis.exceptions.NoPermissionError)):
+            client.get("marker")
         result = site.run("restore", backup, "--yes", "--json").ok().json
         assert (result["loaded_files"], result["compared"]) == (False, 2)
         assert site.app(site.password(), site.port + 1).get("marker") == b"backed up"

@@ -47,7 +47,7 @@ def test_migrate_warns_about_cluster_incompatibilities_before_it_copies(site: Si
         assert (command.result().status, old.client().info("stats")["sync_full"]) == (4, 0)
     output = " ".join(command.result().stderr.split())
     for expected in (
-        "users are not copied (billing)",
+        "user billing: can log in on the old server",
         "Celery, which cannot use a Cluster",
         "MSET with cart:1 and cart:2",
         'MULTI with 订单 and "stock"',

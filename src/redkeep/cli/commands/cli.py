@@ -7,7 +7,7 @@ from typing import Literal
 import typer
 
 from redkeep.cli.inputs import load_spec
-from redkeep.cli.options import DEFAULT_FILE, FileOption
+from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption
 from redkeep.cli.running import run
 
 
@@ -21,6 +21,7 @@ def cli(
     user: Literal["admin", "app"] = typer.Option(
         "admin", help="Redis user to log in as: the administrator, or the user of your applications."
     ),
+    account: AccountOption = "",
     file: FileOption = DEFAULT_FILE,
 ) -> int:
     """Open redis-cli or valkey-cli, already connected.
@@ -36,4 +37,9 @@ def cli(
     spec = load_spec(file)
     from redkeep.usecases.cli import cli as use_case
 
-    return run(lambda approve, emit: use_case(spec, file, words or [], approve=approve, emit=emit, user=user))
+    login = "app" if account else user
+    return run(
+        lambda approve, emit: use_case(
+            spec, file, words or [], approve=approve, emit=emit, user=login, account=account
+        )
+    )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.inputs import load_spec
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
+from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption, JsonOption
 from redkeep.cli.output import err, show
 from redkeep.cli.running import run
 from redkeep.messages import joined
@@ -20,6 +20,7 @@ def client(
     name: str | None = typer.Argument(
         None, metavar="[NAME]", help="Client library or framework, such as spring-boot, django or ioredis."
     ),
+    account: AccountOption = "",
     reveal: bool = typer.Option(
         False,
         "--reveal",
@@ -46,7 +47,9 @@ def client(
         return
     library = find(f"{name.strip()}-{stack.strip()}" if stack else name)
     spec = load_spec(file)
-    settings = run(lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal))
+    settings = run(
+        lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal, account=account)
+    )
     document = settings.as_json()
     if stack:  # the version is reported in the form in which it was requested
         document["library"] = library.name.removesuffix(f"-{library.stack}")

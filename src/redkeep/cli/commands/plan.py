@@ -83,6 +83,8 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
         )
     elif openings := [f"{s.host}: {s.why}" for s in steps if s.action == "open-ports"]:
         parts.append(tr("\nPorts that apply opens in the hosts' firewalls:\n") + bullets(openings))
+    if planned.accounts and (is_new or not before_question or any(s.action == "set-users" for s in steps)):
+        parts.append("\n" + tr("Accounts:") + "\n" + bullets(planned.accounts))
     if planned.moves.slots:
         parts.append(
             tr(

@@ -28,7 +28,10 @@ def rotate(
         "- watch: the password for monitoring\n"
         "- gate: the password that a server's start script uses to query the other servers\n"
         "- ca: the certificate authority (CA) and the TLS certificates\n"
-        "- all: all of these; use it after a break-in",
+        "- all: all of these, and the passwords of all accounts; use it after a break-in",
+    ),
+    accounts: list[str] | None = typer.Option(
+        None, "--account", metavar="NAME", help="Replace the password of this account. Repeatable."
     ),
     finish: bool = typer.Option(
         False, "--finish", help="Stop accepting the applications' old password and the old CA."
@@ -46,10 +49,12 @@ def rotate(
     'redkeep rotate --finish'.
     """
     spec = load_spec(file)
+    from redkeep.usecases.rotate import named_roles
     from redkeep.usecases.rotate import rotate as use_case
 
+    wanted = named_roles(spec, roles or [], accounts or [])
     result = run(
-        lambda approve, emit: use_case(spec, file, roles or [], revoke=finish, approve=approve, emit=emit),
+        lambda approve, emit: use_case(spec, file, wanted, revoke=finish, approve=approve, emit=emit),
         yes=yes,
         applications_ready=applications_ready,
     )
@@ -74,6 +79,10 @@ def _text(result: RotateResult) -> str:
     if result.waiting:
         lines.append(tr("Now give all applications:"))
         lines += [tr("  - the new password: redkeep url --reveal")] if "app" in result.waiting else []
+        lines += [
+            tr("  - the new password of {name}: redkeep url --account {name} --reveal", name=name)
+            for name in result.accounts
+        ]
         lines += [tr("  - the new CA file: {ca}", ca=result.ca)] if result.ca else []
         lines.append(tr("The old ones still work. When all applications are updated, run:"))
         lines.append("  redkeep rotate --finish")

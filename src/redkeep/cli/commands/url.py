@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal
 import typer
 
 from redkeep.cli.inputs import load_spec
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
+from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption, JsonOption
 from redkeep.cli.output import show
 from redkeep.cli.running import run
 from redkeep.messages import joined, tr
@@ -22,6 +22,7 @@ def url(
         "app",
         help="Redis user in the URLs: 'app' for applications, 'admin' for administration, or 'watch' for monitoring.",
     ),
+    account: AccountOption = "",
     reveal: bool = typer.Option(
         False, "--reveal", help="Show the password. Default: the URLs show the word PASSWORD instead."
     ),
@@ -35,7 +36,9 @@ def url(
     spec = load_spec(file)
     from redkeep.usecases.url import url as use_case
 
-    result = run(lambda approve, emit: use_case(spec, file, approve=approve, user=user, reveal=reveal))
+    result = run(
+        lambda approve, emit: use_case(spec, file, approve=approve, user=user, reveal=reveal, account=account)
+    )
     show(result, json, _text)
 
 
@@ -43,6 +46,7 @@ def _text(result: Urls) -> str:
     from urllib.parse import quote
 
     lines = []
+    option = f" --account {result.user}" if result.is_account else ""
     for role, title in (
         ("primary", tr("Primary")),
         ("replica", tr("Replicas")),
@@ -57,7 +61,9 @@ def _text(result: Urls) -> str:
             tr("Sentinels (ask them for the name {primary_name})", primary_name=result.primary_name),
             f"  {addresses}",
         ]
-        if result.password is not None:
+        if result.is_account:
+            lines.append(tr("  Give them the same user name and password."))
+        elif result.password is not None:
             lines.append(tr("  Give them the same password, unless the file has sentinel_auth: none."))
     primary = next(iter(result.urls("primary")), "")
     if result.tls:
@@ -67,7 +73,11 @@ def _text(result: Urls) -> str:
     if primary:
         client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", primary]
         lines += [tr("Try it"), f"  {shlex.join([*client, 'PING'])}"]
-    lines += [tr("Settings that let your application follow a failover"), "  redkeep client"]
+    lines += [tr("Settings that let your application follow a failover"), f"  redkeep client{option}"]
     if not result.revealed and result.password is not None:
-        lines = [tr("The password is shown as PASSWORD. To see it: redkeep url --reveal"), "", *lines]
+        lines = [
+            tr("The password is shown as PASSWORD. To see it: redkeep url{option} --reveal", option=option),
+            "",
+            *lines,
+        ]
     return joined("\n", lines)

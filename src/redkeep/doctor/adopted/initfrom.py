@@ -14,9 +14,10 @@ from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.messages import joined, tr
 from redkeep.messages.translation import translated
 from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.deploymentfile.editing import yaml_value
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
-from redkeep.model.engine import Capability
+from redkeep.model.engine import Capability, Engine, Version
 from redkeep.model.migrateadvice import migrate_instead
 from redkeep.model.privateranges import is_loopback, is_public, private_range
 from redkeep.model.targets import Access, Target
@@ -25,6 +26,7 @@ from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.oldservers.differences import chosen_settings
 from redkeep.planning.oldservers.obstacles import USES_TLS, obstacles, replica_counts
+from redkeep.planning.oldservers.users import OldUser, old_users
 from redkeep.planning.placing.networks import LOOPBACK
 from redkeep.planning.takeover import is_passwordless
 from redkeep.usecases.init import one_line, scalar
@@ -122,6 +124,7 @@ def _render(checkup: Checkup, *, can_take_over: bool) -> str:
         "",
         *_setting_lines(checkup),
         *([] if mode == "standalone" else [_failover_line(checkup, mode)]),
+        *_account_lines(checkup, mode),
         "",
         *_host_lines(checkup),
     ]
@@ -280,6 +283,25 @@ def _setting_lines(checkup: Checkup) -> Iterable[str]:
         yield _line("settings", "{" + ", ".join(f"{k}: {scalar(v)}" for k, v in others.items()) + "}")
     encrypted = any(visit.tls for n, _ in checkup.answering if (visit := checkup.visit(n)))
     yield _line("tls", "true" if encrypted else "false")
+
+
+def _account_lines(checkup: Checkup, mode: str) -> Iterable[str]:
+    """Users are not replicated, so each server may have others. Those of a primary count first."""
+    users: dict[str, OldUser] = {}
+    for _, view in reversed([*checkup.primaries, *checkup.servers]):
+        # A takeover replaces older versions with a current one.
+        new = view.engine if view.engine.supports(Capability.PUBSUB_ACL) else Engine("redis", Version(7, 0))
+        users |= {u.name: u for u in old_users(view.acl, view.engine, new, sentinels=mode == "sentinel")}
+    if accounts := [user for user in users.values() if user.account]:
+        yield "# The servers' users, with the hashes of their passwords. A user that is not listed here stays as it is."
+        yield "accounts:"
+    for user in accounts:
+        yield from [f"  # {user.name}: {one_line(user.difference)}"] if user.difference else []
+        yield f"  {yaml_value(user.name)}: {user.account}"
+    for user in (user for user in users.values() if not user.account):
+        yield one_line(
+            f"# The user {user.name} cannot become an account, and stays as it is: {user.difference}"
+        )
 
 
 def _shared_value(checkup: Checkup, setting: str) -> str | None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
@@ -12,8 +14,11 @@ from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.messages import tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import Checkup, Node
+from redkeep.model.commands import commands_in
+from redkeep.model.deploymentfile.accounts import Account
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed
+from redkeep.model.nodedetails import AclLogEntry
 
 #: Commands that applications do not need, and that can take over or stop a server.
 _DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
@@ -97,11 +102,13 @@ _MAX_LOG_AGE_S = 86_400
 
 @rule("refused-command", "info")
 def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
+    accounts = checkup.spec.accounts if checkup.spec else {}
+    yield from _refused_accounts(checkup, accounts)
     groups = by_key(
         ((denial.user, bool(alternative_to(denial.what))), (node, denial))
         for node, _ in checkup.servers
         for denial in node.details.acl_log
-        if denial.reason == "command" and denial.seconds_ago < _MAX_LOG_AGE_S
+        if denial.reason == "command" and denial.seconds_ago < _MAX_LOG_AGE_S and denial.user not in accounts
         if (account := _application_users(node).get(denial.user)) and not may_run(account, denial.what)
     )
     for (user, has_alternative), denials in sorted(groups.items()):
@@ -125,6 +132,81 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
             ),
             list(alternatives) if has_alternative else _allow_fix(checkup, denials[0][0], user, list(counts)),
         )
+
+
+def _refused_accounts(checkup: Checkup, accounts: Mapping[str, Account]) -> Iterator[FindingDraft]:
+    """Leaves out what the account may use by now, such as the commands that it sent during a restore."""
+    groups = by_key(
+        ((denial.user, denial.reason), denial)
+        for node, _ in checkup.servers
+        for denial in node.details.acl_log
+        if denial.user in accounts and denial.seconds_ago < _MAX_LOG_AGE_S
+        if _is_still_refused(denial, accounts[denial.user], acl_users(node).get(denial.user))
+    )
+    for (name, reason), denials in sorted(groups.items()):
+        words = list(dict.fromkeys(denial.what for denial in denials))
+        names = listed((w.replace("|", " ").upper() if reason == "command" else w[:80] for w in words), 4)
+        evidence = {
+            "command": tr("the account {name} was denied {names}", name=name, names=names),
+            "key": tr(
+                "the account {name} was denied keys outside its patterns: {names}", name=name, names=names
+            ),
+            "channel": tr(
+                "the account {name} was denied channels outside its patterns: {names}", name=name, names=names
+            ),
+            "database": tr("the account {name} was denied another database than its own", name=name),
+        }[reason]
+        count, minutes = sum(d.count for d in denials), min(d.seconds_ago for d in denials) // 60
+        clients = listed((denial.host for denial in denials), 3)
+        evidence += tr(
+            " ({count} times, from {clients}), most recently {minutes:.0f} min ago (ACL LOG)",
+            count=count,
+            clients=clients,
+            minutes=minutes,
+        )
+        yield FindingDraft("deployment", evidence, _account_fix(name, accounts[name], reason, words))
+
+
+def _is_still_refused(denial: AclLogEntry, account: Account, user: AclUser | None) -> bool:
+    if denial.reason == "command":
+        return user is not None and not may_run(user, denial.what)
+    if denial.reason == "key":
+        return not any(fnmatchcase(denial.what, pattern) for pattern in account.keys)
+    if denial.reason == "channel":  # for PSUBSCRIBE, a pattern must be listed as it is
+        exact = "*" in denial.what and "*" not in account.channel_patterns
+        return not any(
+            p == denial.what if exact else fnmatchcase(denial.what, p) for p in account.channel_patterns
+        )
+    return denial.reason == "database" and account.database is not None
+
+
+def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> Fix:
+    if reason == "database":
+        return tr(
+            "let the application select database {database}: redkeep client --account {name}",
+            database=account.database,
+            name=name,
+        )
+    if reason != "command":
+        key = {"key": "keys", "channel": "channels"}[reason]
+        return tr(
+            "give the application its prefix, or add a pattern to accounts.{name}.{key} and run redkeep apply",
+            name=name,
+            key=key,
+        )
+    never = frozenset().union(*map(commands_in, account.never_allowed))
+    possible = [word for word in words if not alternative_to(word) and not commands_in(word) & never]
+    if not possible:
+        return tr("change the application: this account cannot be allowed that (docs/accounts.md)")
+    denied = [word for word in possible if word in account.deny]
+    return (
+        tr(
+            "if the application needs this access, write this under accounts.{name}, and run redkeep apply:",
+            name=name,
+        ),
+        f"allow: {json.dumps(list(dict.fromkeys((*account.allow, *possible))))}",
+        *([tr("and remove {denied} from the key `deny`", denied=", ".join(denied))] if denied else []),
+    )
 
 
 def _allow_fix(checkup: Checkup, node: Node, user: str, commands: list[str]) -> Fix:

@@ -78,7 +78,7 @@ def _now(checkup: Checkup, node: Node, usage: Usage, command: CommandTime) -> Fi
     subject = _subject(node, calls) if calls else command.title
     if not any(c.key for c in calls) and (keys := _likely_keys(usage, command)):
         subject += tr(", probably on {keys},", keys=keys_text(keys))
-    clients = clients_of(calls) or senders(node, command.name)
+    clients = clients_of(calls, node.details.clients) or senders(node, command.name)
     evidence = tr(
         "{subject} takes {share:.0%} of the server's time: {rate} calls/s of {duration}{clients} ({source})",
         subject=subject,
@@ -125,7 +125,7 @@ def _logged(checkup: Checkup, node: Node, calls: list[SlowCommand]) -> FindingDr
         if calls[1:]
         else tr("once,")
     )
-    clients = clients_of(calls)
+    clients = clients_of(calls, node.details.clients)
     evidence = tr(
         "{subject} blocked all other clients for {seconds:.1f} s in the last {period}: {times} "
         "{ago} ago{clients} (SLOWLOG GET)",

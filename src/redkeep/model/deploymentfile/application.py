@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Annotated
 
-from pydantic import AfterValidator, Field, StrictStr, model_validator
+from pydantic import AfterValidator, Field, StrictBool, StrictStr, model_validator
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
@@ -24,13 +24,13 @@ from redkeep.model.engine import Capability, Engine
 #: The ACL category @dangerous has commands that are slow, erase data, or manage the server. Of these, we allow
 #: those that only affect data, and those that client libraries use to find a node's role. Job queues need CLIENT LIST
 #: to list their workers.
-_DEFAULT_RULES = (
+DEFAULT_RULES = (
     "+@all -@dangerous +flushall +flushdb +keys +restore +sort +sort_ro +swapdb "
     "+info +role +client|list +cluster|replicas +cluster|slaves -script|debug -memory +memory|usage"
 )
 
 #: Redis 6.2 and older cannot deny a single subcommand, so the allowed subcommands are listed.
-_DEFAULT_RULES_BEFORE_7 = (
+DEFAULT_RULES_BEFORE_7 = (
     "+@all -@admin -migrate -restore-asking "
     "+client|setname +client|getname +client|id +client|info +client|setinfo +client|reply +client|tracking "
     "+client|trackinginfo +client|caching +client|getredir +client|no-touch +client|help +client|list "
@@ -69,6 +69,7 @@ class Application(SpecModel):
 
     allow: AclNames = Field(default=(), description="Additional commands to allow: client|kill, slowlog.")
     deny: AclNames = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
+    enabled: StrictBool = Field(default=True, description="false: no client can log in as this user.")
 
     @model_validator(mode="after")
     def _check(self) -> Application:
@@ -77,6 +78,13 @@ class Application(SpecModel):
         return self
 
     def _problems(self) -> Iterable[Problem]:
+        yield from self._allow_problems()
+        permitted = allowed_commands([*DEFAULT_RULES.split(), *self._extra_rules()])
+        if denied := ", ".join(sorted(_TEST_COMMANDS - permitted)):
+            what = tr("Redkeep needs {denied} to test whether applications can work", denied=denied)
+            yield Problem(("deny",), what, tr("add to allow: {denied}", denied=denied))
+
+    def _allow_problems(self) -> Iterable[Problem]:
         for index, word in enumerate(self.allow):
             where = ("allow", index)
             if word in self.deny:
@@ -94,10 +102,6 @@ class Application(SpecModel):
                     more=more,
                 )
                 yield Problem(where, what, alternative_to(word))
-        permitted = allowed_commands([*_DEFAULT_RULES.split(), *self._extra_rules()])
-        if denied := ", ".join(sorted(_TEST_COMMANDS - permitted)):
-            what = tr("Redkeep needs {denied} to test whether applications can work", denied=denied)
-            yield Problem(("deny",), what, tr("add to allow: {denied}", denied=denied))
 
     def _extra_rules(self) -> list[str]:
         """Returns the entries of ``deny`` and ``allow`` as ACL rules.
@@ -111,7 +115,7 @@ class Application(SpecModel):
         """Returns the ACL rules in order. Skips commands that this version lacks: the server would reject them."""
         if engine.supports(Capability.ACL_SUBCOMMANDS):
             return (
-                *_DEFAULT_RULES.split(),
+                *DEFAULT_RULES.split(),
                 *(rule for rule in self._extra_rules() if commands_in(rule[1:], engine)),
             )
         if self.allow or self.deny:
@@ -120,13 +124,13 @@ class Application(SpecModel):
                 where="application",
                 next=tr("remove the key `application`, or use Redis 7.0 or later"),
             )
-        return tuple(_DEFAULT_RULES_BEFORE_7.split())
+        return tuple(DEFAULT_RULES_BEFORE_7.split())
 
 
 @cache
 def _harmless_commands() -> frozenset[str]:
     """Returns all commands that the application user has by default, or that the key ``allow`` may add."""
-    return allowed_commands(_DEFAULT_RULES.split()).union(*map(commands_in, _OPTIONAL_COMMANDS))
+    return allowed_commands(DEFAULT_RULES.split()).union(*map(commands_in, _OPTIONAL_COMMANDS))
 
 
 def alternative_to(word: str) -> str:

@@ -25,6 +25,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield from _host_problems(spec)
         yield from _port_problems(spec)
     yield from _access_problems(spec)
+    yield from _account_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
         hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
         yield Problem(
@@ -215,6 +216,33 @@ def _port_problems(spec: Spec) -> Iterator[Problem]:
 
 def _format_ports(ports: range) -> str:
     return f"{ports.start}" if len(ports) == 1 else f"{ports.start}-{ports.stop - 1}"
+
+
+def _account_problems(spec: Spec) -> Iterator[Problem]:
+    if not spec.application.enabled and spec.auth == "none":
+        what = tr("`auth: none` needs the user default, which is switched off")
+        yield Problem(("application", "enabled"), what, tr("remove one of the two"))
+    elif not spec.application.enabled and not spec.accounts:
+        what = tr("without the user default and without accounts, no application can log in")
+        yield Problem(("application", "enabled"), what, tr("add `accounts`, or remove this key"))
+    databases = "1" if spec.mode == "cluster" else spec.settings.get("databases", "16")
+    for name, account in spec.accounts.items():
+        if account.database and databases.isdecimal() and account.database >= int(databases):
+            what = tr(
+                "there is no database {database}: the highest is {highest}",
+                database=account.database,
+                highest=int(databases) - 1,
+            )
+            yield Problem(("accounts", name, "database"), what, tr("choose another, or use `keys` instead"))
+        if spec.mode == "sentinel" and account.names_channel("__sentinel__:hello"):
+            what = tr(
+                "a channel pattern matches __sentinel__:hello, where a forged message can replace the primary"
+            )
+            yield Problem(
+                ("accounts", name),
+                what,
+                tr('write `channels` with patterns that start with a word, or ["*"]'),
+            )
 
 
 def _access_problems(spec: Spec) -> Iterator[Problem]:

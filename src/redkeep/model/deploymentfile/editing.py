@@ -25,7 +25,8 @@ def yaml_value(value: str) -> str:
 
 def entry_line(path: Sequence[str], value: str) -> str:
     """Returns the entry as one line: ``settings: {timeout: 300}``."""
-    return f"{path[0]}: {{{entry_line(path[1:], value)}}}" if len(path) > 1 else f"{path[0]}: {value}"
+    key = yaml_value(path[0])
+    return f"{key}: {{{entry_line(path[1:], value)}}}" if len(path) > 1 else f"{key}: {value}"
 
 
 def with_entries(text: str, filename: str, entries: Sequence[Entry]) -> str:
@@ -68,8 +69,9 @@ def _with_entry(text: str, path: Sequence[str], value: str) -> str:
     for depth, name in enumerate(path):
         if not isinstance(node, yaml.MappingNode):
             raise ValueError(name)
+        spelled = str if (depth, path[0]) == (1, "accounts") else key_name  # App and app are two accounts
         key, child = next(
-            (pair for pair in node.value if key_name(str(pair[0].value)) == key_name(name)), (None, None)
+            (pair for pair in node.value if spelled(str(pair[0].value)) == spelled(name)), (None, None)
         )
         if key is None or child is None:
             return _add(text, node, path[depth:], value)
@@ -102,7 +104,7 @@ def _add(text: str, mapping: Any, path: Sequence[str], value: str) -> str:
         at = _end(mapping.value[-1][1]) if mapping.value else mapping.end_mark.index - 1
         return f"{text[:at]}{', ' if mapping.value else ''}{entry_line(path, value)}{text[at:]}"
     indent = _indent(text, mapping.value[0][0])
-    lines = [f"{indent}{'  ' * depth}{name}:" for depth, name in enumerate(path)]
+    lines = [f"{indent}{'  ' * depth}{yaml_value(name)}:" for depth, name in enumerate(path)]
     lines[-1] += f" {value}"
     return _after_line(text, _end(mapping), lines)
 

@@ -56,7 +56,7 @@ def problems_of(
 ) -> Iterator[Problem]:
     """``valid_keys`` maps each section's dotted path, without list indexes, to its keys. The top level is ``""``."""
     for error in errors:
-        path: KeyPath = tuple(error["loc"])
+        path: KeyPath = tuple(part for part in error["loc"] if part != "[key]")
         cause = (error.get("ctx") or {}).get("error")
         if isinstance(cause, Conflicts):
             yield from (Problem(path + inner.path, inner.what, inner.next) for inner in cause.problems)
@@ -68,9 +68,11 @@ def problems_of(
 
 def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, Iterable[str]]) -> Problem:
     kind, ctx, name = error["type"], error.get("ctx") or {}, str(path[-1]) if path else ""
-    value_suffix = "" if path and path[0] == _SECRET_KEY else ": " + shorten(error["input"])
+    is_secret = path[:1] == (_SECRET_KEY,) or path[2:3] in (("password",), ("password_sha256",))
+    value_suffix = "" if is_secret else ": " + shorten(error["input"])
     if kind == "extra_forbidden":
-        known = valid_keys.get(".".join(p for p in path[:-1] if isinstance(p, str)), ())
+        section = (path[0], *path[2:-1]) if path[0] == "accounts" else path[:-1]  # without the account's name
+        known = valid_keys.get(".".join(p for p in section if isinstance(p, str)), ())
         return Problem(path, tr("unknown key: {name}", name=name), did_you_mean(name, known))
     if kind == "missing":
         return Problem(

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from redkeep.model.typedtext import DASHES, INVISIBLE, QUOTES, SPACES, plain
 
 #: Keys whose values may contain any character.
-FREE_TEXT = frozenset(("because", "command", "data_dir", "subject", "path", "to"))
+FREE_TEXT = frozenset(("because", "channels", "command", "data_dir", "keys", "subject", "path", "to"))
 #: Those of them that also keep odd spaces at their end, and typographic quotes around them.
 VERBATIM = frozenset(("because", "command"))
 #: The numbers of columns that a tab may stand for.
@@ -125,11 +125,10 @@ class _Tidier:
 
     def is_key(self, key: re.Match[str], column: int, is_item: bool) -> bool:
         """Tells ``mode:cluster`` from values such as ``fd00::1`` and ``s3:https://...``."""
-        if (
-            self.text[key.end() : key.end() + 1] in _BLANKS + "\n"
-            or key_name(key[1].strip("\"'")) in self.keys
-        ):
+        if self.text[key.end() : key.end() + 1] in _BLANKS + "\n":
             return True
+        if key_name(key[1].strip("\"'")) in self.keys:
+            return not (is_item and self.section == "accounts")  # a pattern such as backup:*
         return not is_item and (self.section == "settings" or column <= max(self.margin or 0, self.column))
 
     def put_key(self, key: re.Match[str]) -> str:

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.model.deploymentfile import managedsettings, sections
+from redkeep.model.deploymentfile.accounts import AccountName, AccountSection
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
@@ -120,6 +121,10 @@ class Spec(SpecModel):
         default=Application(),
         json_schema_extra=_without_default,
         description="Commands to allow or deny for the application user.",
+    )
+    accounts: Mapping[AccountName, AccountSection] = Field(
+        default={},
+        description="Users for single applications, by name, each with its own password and rights.",
     )
     suppress: tuple[Suppression, ...] = Field(
         default=(), description="Findings of redkeep check that you accept."

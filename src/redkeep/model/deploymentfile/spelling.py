@@ -45,7 +45,8 @@ class _Speller:
             return None
         if get_origin(kind) is tuple:
             if isinstance(value, str):  # one item, or several with commas, without brackets
-                value = tuple(filter(None, map(str.strip, plain(value).split(",")))) or value
+                text = value if path[-1] in FREE_TEXT else plain(value)
+                value = tuple(filter(None, map(str.strip, text.split(",")))) or value
             elif isinstance(value, dict) and value:
                 return (self.value(value, get_args(kind)[0], (*path, 0), typed_path),)
             if not isinstance(value, tuple):

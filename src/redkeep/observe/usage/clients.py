@@ -1,10 +1,10 @@
-"""Groups the connections of a server by the address and name of their client. No I/O."""
+"""Groups the connections of a server by the address, name and user of their client. No I/O."""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from redkeep.messages import joined, tr
 from redkeep.model.checkup import Node, number
@@ -16,7 +16,7 @@ from redkeep.wire.commandlog import without_port
 
 
 class ClientGroup(Value):
-    """The connections from one address with one name. Numbers in names are ignored: ``worker-*``."""
+    """The connections from one address with one name and user. Numbers in names are ignored: ``worker-*``."""
 
     address: str
     name: str
@@ -65,13 +65,20 @@ def is_application(connection: Connection) -> bool:
 def client_groups(clients: Iterable[Connection]) -> list[ClientGroup]:
     """Returns the groups of the applications' connections, the largest first."""
     grouped = by_key(
-        ((without_port(c.get("addr", "")), re.sub(r"[0-9a-f-]{8,}|\d+", "*", c.get("name", ""))), c)
+        (
+            (
+                without_port(c.get("addr", "")),
+                re.sub(r"[0-9a-f-]{8,}|\d+", "*", c.get("name", "")),
+                c.get("user"),
+            ),
+            c,
+        )
         for c in clients
         if is_application(c)
     )
     groups = [
         ClientGroup(address, members[0].get("name", "") if _one_name(members) else folded, tuple(members))
-        for (address, folded), members in grouped.items()
+        for (address, folded, _), members in grouped.items()
     ]
     return sorted(groups, key=lambda g: (-len(g.members), g.address, g.name))
 
@@ -87,9 +94,26 @@ def senders(node: Node, command: str = "") -> str:
     return listed(client_groups(active), 3)
 
 
-def clients_of(calls: Iterable[SlowCommand]) -> str:
-    """Names the clients of these log entries."""
-    return listed(client_groups({"addr": f"{c.host}:0", "name": c.client} for c in calls if c.host), 3)
+def clients_of(calls: Iterable[SlowCommand], connections: Sequence[Connection] = ()) -> str:
+    """Names the clients of these log entries. The log has no users, so they come from matching ``connections``."""
+    by_client = by_key(((without_port(c.get("addr", "")), c.get("name", "")), c) for c in connections)
+
+    def connection_of(call: SlowCommand) -> Connection:
+        matching = by_client.get((call.host, call.client), ())
+        same_command = [c for c in matching if c.get("cmd") == call.name.lower()]
+        users = {c.get("user", "") for c in same_command or matching}
+        return {"addr": f"{call.host}:0", "name": call.client, "user": users.pop() if len(users) == 1 else ""}
+
+    return listed(client_groups(connection_of(call) for call in calls if call.host), 3)
+
+
+def calls_by_user(earlier: Iterable[Connection], later: Iterable[Connection]) -> dict[str, int]:
+    """Returns the number of commands between two readings of CLIENT LIST. Empty if the engine does not count them."""
+    before = {c.get("id"): number(c.get("tot-cmds")) for c in earlier}
+    calls: Counter[str] = Counter()
+    for c in (c for c in later if "tot-cmds" in c and is_application(c)):
+        calls[c.get("user", "")] += number(c["tot-cmds"]) - before.get(c.get("id"), 0)
+    return dict(calls)
 
 
 #: A gateway can have a channel for each of its users. It unsubscribes when they leave, and has fewer than the second.

@@ -13,6 +13,7 @@ from itertools import cycle
 from redkeep.errors import ReplyError
 from redkeep.model.checkup import Node, number
 from redkeep.model.usage import OWN_NAME, Connection, Usage, counter
+from redkeep.observe.usage.clients import calls_by_user
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.wire import replies
 from redkeep.wire.client import Client
@@ -136,6 +137,7 @@ class Meter:
             _sent_by_redkeep([*self._earlier_clients, *clients], self._first, second, seconds),
             self._new(applications),
             self._own_bytes,
+            calls_by_user(self._earlier_clients, applications),
             not_seen=dict(self._not_seen),
         )
         self._own_bytes += sum(len(a) for a in (*answers, info) if isinstance(a, bytes))

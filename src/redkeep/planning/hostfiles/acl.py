@@ -10,7 +10,7 @@
     watch         what redkeep watch and an exporter send       -
 
 The start gate is the script that delays an unsafe start (gate.py). The commands of the application are listed in
-model/deploymentfile/application.py.
+model/deploymentfile/application.py. accountacl.py adds a user for each account of the deployment file.
 
 Applications log in as ``default``, because many clients send a password but no user name. The lines contain passwords
 only as SHA-256. Every line begins with ``reset``, so it works both in an aclfile and with ACL SETUSER.
@@ -45,8 +45,18 @@ APP, ADMIN, REPLICATION, SENTINEL, GATE = "default", "redkeep", "replication", "
 WATCH = "watch"
 #: Exists only during a restore, and never in an aclfile (backup/restoreguest.py).
 GUEST = "redkeep-restore"
-#: The start of the only key pattern of ``APP`` while a restore replaces all keys (backup/restoreclosing.py).
+#: The account with which Redkeep tests what applications see while ``APP`` is switched off.
+TESTER = "redkeep-test"
+#: The start of the only key pattern of applications while a restore replaces all keys (backup/restoreclosing.py).
 CLOSED = "~redkeep:closed-by-restore:"
+
+# A user cannot have a comment, so marks are hashes that no password has.
+#: The start of the hash that tells an account from a user that was added by hand. The rest is a digest of its rules.
+ACCOUNT_MARK = "#" + b"redkeep account ".hex()
+#: The hash of a user that is switched off only until a restore has ended.
+CLOSED_MARK = "#" + b"redkeep: closed during a restore".hex()
+#: The start of the name of an account's password, as in ``Secrets.previous`` and the local state.
+ACCOUNT_ROLE = "account:"
 
 #: The names of the passwords, as in ``Secrets``, the deployment file and the local state.
 ROLES = ("app", "admin", "replication", "sentinel", "gate", "watch")
@@ -65,6 +75,17 @@ class Secrets(Value):
     gate: str = field(repr=False)
     watch: str = field(repr=False)
     previous: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: account -> its password
+    accounts: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+
+def account_role(name: str) -> str:
+    return ACCOUNT_ROLE + name
+
+
+def is_application_role(role: str) -> bool:
+    """Whether applications use this password, so that only the operator knows when the old one may end."""
+    return role == "app" or role.startswith(ACCOUNT_ROLE)
 
 
 #: Sentinels trust every message on this channel of a monitored server (``sentinelProcessHelloMessage`` in sentinel.c).
@@ -136,14 +157,8 @@ def server_users(
     # Imported here because it imports pydantic, which redkeep watch avoids.
     from redkeep.model.deploymentfile.application import Application
 
-    rules = (application or Application()).rules(engine)
-    app_rules, channels = " ".join(rules), "&*"
-    # With Sentinels, the application must not publish on the channel HELLO.
-    if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
-        if "publish" in allowed_commands(rules, engine):
-            app_rules += f" -publish (resetchannels {_ALL_BUT_HELLO} -@all +publish)"
-    elif mode == "sentinel":
-        channels = f"resetchannels {_ALL_BUT_HELLO} {_KEYSPACE_EVENTS}"
+    application = application or Application()
+    app_rules, channels = with_all_channels(application.rules(engine), engine, mode)
     sentinel_rules = _SENTINEL_ON_SERVER_RULES
     if engine.supports(Capability.SENTINEL_COORDINATED):
         # With SENTINEL FAILOVER name COORDINATED, the primary does the switchover (seen in the ACL LOG of Valkey 9.1).
@@ -157,13 +172,35 @@ def server_users(
     else:
         replication = user(REPLICATION, _REPLICATION_RULES)
     return (
-        user(APP, app_rules, keys="~*", channels=channels),
+        # It keeps its rules while it is off, because servers replay transactions of the append-only file with them.
+        user(APP, app_rules, keys="~*", channels=channels, on=application.enabled),
         user(ADMIN, "+@all", keys="~*", channels="&*"),
         replication,
         user(SENTINEL, sentinel_rules, channels="&*"),
         user(GATE, gate_rules),
         user(WATCH, _WATCH_RULES, keys=f"~{PROBE}*"),
     )
+
+
+def with_all_channels(rules: Sequence[str], engine: Engine, mode: Mode) -> tuple[str, str]:
+    """Returns an application's rules for commands and for channels. With Sentinels, it must not publish on HELLO."""
+    commands, channels = " ".join(rules), "&*"
+    if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
+        if "publish" in allowed_commands(rules, engine):
+            commands += f" -publish (resetchannels {_ALL_BUT_HELLO} -@all +publish)"
+    elif mode == "sentinel":
+        channels = f"resetchannels {_ALL_BUT_HELLO} {_KEYSPACE_EVENTS}"
+    return commands, channels
+
+
+def discovery_rules(engine: Engine) -> str:
+    """Returns the rules with which an application asks a Sentinel for the servers."""
+    rules = _DISCOVERY_RULES
+    if engine.supports(Capability.CLIENT_SETINFO):
+        rules += " +client|setinfo"
+    if engine.supports(Capability.PRIMARY_NAMES):
+        rules += " +sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
+    return rules
 
 
 def publishing_note(engine: Engine) -> str:
@@ -185,20 +222,17 @@ def publishing_note(engine: Engine) -> str:
 
 
 def sentinel_users(
-    engine: Engine, secrets: Secrets, *, gate_rules: str, passwordless: bool = False
+    engine: Engine, secrets: Secrets, *, gate_rules: str, passwordless: bool = False, default_on: bool = True
 ) -> tuple[str, ...]:
     """Returns the lines of a Sentinel's aclfile. Empty for Redis 6.0, whose Sentinel only has ``requirepass``."""
     if not engine.supports(Capability.SENTINEL_ACL):
         return ()
-    discovery, peer = _DISCOVERY_RULES, _SENTINEL_PEER_RULES
-    if engine.supports(Capability.CLIENT_SETINFO):
-        discovery += " +client|setinfo"
+    peer = _SENTINEL_PEER_RULES
     if engine.supports(Capability.PRIMARY_NAMES):
-        discovery += " +sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
         peer += " +sentinel|is-primary-down-by-addr"
     user = partial(_user_line, engine, replace(secrets, app=None) if passwordless else secrets)
     return (
-        user(APP, discovery, channels="&*"),
+        user(APP, discovery_rules(engine), channels="&*", on=default_on or passwordless),
         user(ADMIN, "+@all", keys="~*", channels="&*"),
         user(SENTINEL, peer, channels="&*"),
         user(GATE, gate_rules),
@@ -218,11 +252,12 @@ def _user_line(
     *,
     keys: str = "",
     channels: str = "resetchannels",
+    on: bool = True,
 ) -> str:
     role = {APP: "app", ADMIN: "admin"}.get(name, name)
     current: str | None = getattr(secrets, role)
     passwords = dict.fromkeys((current, secrets.previous.get(role)))
-    words = ["user", name, "reset", "on"]
+    words = ["user", name, "reset", "on" if on else "off"]
     words += ["nopass"] if current is None else [f"#{digest(password)}" for password in passwords if password]
     words += keys.split()
     if engine.supports(Capability.PUBSUB_ACL):
@@ -254,10 +289,40 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
         same = current is not None and (
             _canonical(line) == _canonical(current)
             or (can_expand_rules and _canonical(line, engine) == _canonical(current, engine))
+            or (is_account(line) and _account_rights(line, engine) == _account_rights(current, engine))
         )
         if not same:
             changes.append(line.removeprefix("user "))
     return tuple(changes)
+
+
+def is_account(line: str) -> bool:
+    return f" {ACCOUNT_MARK}" in line
+
+
+def removed_accounts(wanted: Iterable[str], listed: Iterable[str]) -> list[str]:
+    """Returns the accounts that a server still has, and that the deployment file no longer has."""
+    names = {line.split()[1] for line in wanted}
+    return [line.split()[1] for line in listed if is_account(line) and line.split()[1] not in names]
+
+
+#: Commands that are in the same categories in Redis 6.2 as in later versions.
+_SAME_IN_6 = frozenset(("get", "set", "del", "keys", "sort", "flushall", "flushdb", "swapdb", "shutdown"))
+
+
+def _account_rights(line: str, engine: Engine) -> list[tuple[frozenset[str], frozenset[str]]]:
+    """Like ``_canonical``, but without what older servers print in their own way.
+
+    The account's mark shows every change of the deployment file, so only a change by hand can be missed.
+    """
+    compared = (
+        allowed_commands(["+@all"], engine) if engine.supports(Capability.ACL_SUBCOMMANDS) else _SAME_IN_6
+    )
+    compared -= {name.partition("|")[0] for name in compared if "|" in name}
+    return [
+        (compared.intersection(commands), frozenset(w for w in others if commands == () or w[0] not in "+-"))
+        for commands, others in _canonical(line, engine)
+    ]
 
 
 def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> frozenset[str]:
@@ -274,7 +339,9 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
 
     after, before = rights_in(wanted), rights_in(listed)
     lost = {
-        word for word in before - after if not word.startswith(("-", CLOSED)) and word not in ("on", "off")
+        word
+        for word in before - after
+        if not word.startswith(("-", CLOSED, CLOSED_MARK)) and word not in ("on", "off")
     }
     return frozenset(lost | {word for word in after - before if word.startswith("-")})
 
@@ -283,7 +350,9 @@ def needs_no_password(user: str, lines: Iterable[str]) -> bool:
     return any("nopass" in line.split() for line in lines if line.split()[1] == user)
 
 
-def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[str, ...]:
+def unmanaged_users(
+    listed: Iterable[str], saved: Iterable[str] = (), wanted: Iterable[str] = ()
+) -> tuple[str, ...]:
     """Returns the aclfile lines of users that Redkeep did not create (an exporter's, for example), sorted by name.
 
     ``listed`` is the server's ACL LIST, ``saved`` its aclfile. Of two equivalent lines the saved one is used, because
@@ -291,9 +360,9 @@ def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[s
     """
     saved_lines = {_canonical(line): line for line in saved}
     managed = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH, GUEST}
-    return tuple(
-        sorted(saved_lines.get(_canonical(line), line) for line in listed if line.split()[1] not in managed)
-    )
+    managed |= {line.split()[1] for line in wanted}
+    others = (line for line in listed if line.split()[1] not in managed and not is_account(line))
+    return tuple(sorted(saved_lines.get(_canonical(line), line) for line in others))
 
 
 #: Words that state a default, or that only some versions print (``alldbs``: Valkey 9.1.0, not 9.1.2).
@@ -365,7 +434,7 @@ def users_to_keep(
         lines = [line.partition(":") for line in facts.acl_lines] if isinstance(facts, HostFacts) else []
         saved = [user for path, _, user in lines if path == node.paths.acl]
         listed = view.acl if isinstance(view, NodeView) else saved
-        if users := unmanaged_users(listed, saved):
+        if users := unmanaged_users(listed, saved, node.acl):
             node_users[node.name] = users
         elif not listed:
             new_nodes.append(node)

@@ -75,11 +75,13 @@ def url_word(value: str) -> str:
     return percent_encoded(value, safe="")
 
 
-def redis_url(address: Address, *, user: str = "", password: str | None = None, tls: bool = False) -> str:
+def redis_url(
+    address: Address, *, user: str = "", password: str | None = None, tls: bool = False, database: int = 0
+) -> str:
     """Returns ``redis://user:password@host:port``.
 
     Pass ``user`` even for the default user: ``redis-cli -u`` (7.0.15) reads ``:password@`` as an empty user name,
     which is refused.
     """
     login = "" if password is None else f"{url_word(user)}:{url_word(password)}@"
-    return f"{'rediss' if tls else 'redis'}://{login}{address}"
+    return f"{'rediss' if tls else 'redis'}://{login}{address}" + (f"/{database}" if database else "")

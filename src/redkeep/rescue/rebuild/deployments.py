@@ -369,7 +369,7 @@ tls: auto
 _DROPPED_SETTINGS = {
     "requirepass": tr("the password was exposed: applications get a new one"),
     "aclfile user": tr(
-        "ACL users are not copied: applications authenticate as the user `default`, with only a password"
+        "ACL users are not copied, as an intruder may have added some: write yours under `accounts`"
     ),
     "rename-command": tr(
         "renamed commands have their original names again; applications may use them if their ACL allows it"

@@ -6,11 +6,12 @@ import asyncio
 import time
 
 from redkeep.errors import EngineError, ReplyError, WireError
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.acl import acl_changes
+from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
 from redkeep.planning.hostfiles.redisconf import creation_settings
 from redkeep.run.context import Context
 from redkeep.tasks import POLL
@@ -74,12 +75,16 @@ async def set_users(context: Context, step: Step) -> None:
     """
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
-    changes = acl_changes(node.acl, map(text, await client.call("ACL", "LIST")), node.engine)
-    commands = [("ACL", "SETUSER", *line.split()) for line in changes]
+    listed = [text(line) for line in await client.call("ACL", "LIST")]
+    changes = [line.split() for line in acl_changes(node.acl, listed, node.engine)]
+    commands = [("ACL", "SETUSER", *words) for words in changes]
+    commands += [("ACL", "DELUSER", name) for name in removed_accounts(node.acl, listed)]
+    # Connections that are logged in would go on working after their user is switched off.
+    commands += [("CLIENT", "KILL", "USER", words[0]) for words in changes if words[1:3] == ["reset", "off"]]
     for command, answer in zip(commands, await client.pipeline(commands), strict=True):
         if isinstance(answer, ReplyError):
             raise EngineError(
-                f"ACL SETUSER {command[2]} failed: {answer.what}",
+                tr("{command} failed: {reason}", command=" ".join(command[:3]), reason=answer.what),
                 where=node.name,
                 next="see redkeep log",
             )

@@ -12,8 +12,11 @@ from collections.abc import Sequence
 
 from redkeep.errors import EngineError
 from redkeep.hosts.shell import as_user
+from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.files import RemoteFile
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.hostfiles.acl import aclfile, is_account
 from redkeep.planning.provision import changed_files
 from redkeep.run.context import Context
 
@@ -26,7 +29,30 @@ async def validated_changes(context: Context, node: DesiredNode) -> Sequence[Rem
     files = changed_files(node.files, context.observed.facts.get(node.host))
     if any(f.path == node.paths.managed for f in files):
         await validate_settings(context, node)
+    if any(f.path == node.paths.acl for f in files) and not node.sentinel:
+        await validate_accounts(context, node)
     return files
+
+
+async def validate_accounts(context: Context, node: DesiredNode) -> None:
+    """Raises ``EngineError`` if the server would not start with the accounts, as when it was built without a command."""
+    if not (lines := [line for line in node.acl if is_account(line)]):
+        return
+    script = shlex.quote(invocation("nodes/tryusers", SERVER=node.command[0]))
+    command = f"cd / && {as_user(context.fleet.layout.user)}bash -c {script}"
+    result = await context.host(node.host).run(command, stdin=aclfile(lines).encode(), check=False)
+    if refusal := re.search(
+        r"ACL errors: users.acl:(\d+):? (.*?)\.? *(?:WARNING|users.acl|$)", result.stdout, re.M
+    ):
+        raise EngineError(
+            tr("{engine} refuses the rules of an account: {reason}", engine=node.engine, reason=refusal[2]),
+            where=tr(
+                "accounts.{name}, tried on {host}", name=lines[int(refusal[1]) - 1].split()[1], host=node.host
+            ),
+            next=tr(
+                "correct it in the deployment file, and run redkeep apply again; the account was not written"
+            ),
+        )
 
 
 async def validate_settings(context: Context, node: DesiredNode) -> None:

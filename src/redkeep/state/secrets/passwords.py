@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.accounts import Account
 from redkeep.model.deploymentfile.sections import Passwords
-from redkeep.planning.hostfiles.acl import ROLES, Secrets
+from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ROLES, Secrets, account_role
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.state.secrets.rotation import begin_rotation
 from redkeep.state.secrets.secretsfile import SecretsFile, make_password
@@ -31,16 +32,39 @@ USE_SAVED_KEY = tr(
 )
 
 
-def read_external(sources: Passwords, file: str) -> dict[str, str]:
+def read_external(
+    sources: Passwords, file: str, accounts: Mapping[str, Account] | None = None
+) -> dict[str, str]:
     """Reads the passwords for which the deployment file gives a source. Returns them by role."""
     passwords = {}
-    for role, source in sources:
-        where = f"{file}: passwords.{role}"
+    keys = [(role, source, f"passwords.{role}") for role, source in sources]
+    keys += [(account_role(n), a.password, f"accounts.{n}.password") for n, a in (accounts or {}).items()]
+    for role, source, key in keys:
+        where = f"{file}: {key}"
         if source and source.env:
             passwords[role] = password_from_environment(source.env, where)
         elif source:
             passwords[role] = _from_command(source.command, where)
     return passwords
+
+
+def with_accounts(
+    secrets_file: SecretsFile, names: Iterable[str], external: Mapping[str, str]
+) -> SecretsFile:
+    """Gives each new account a password, and forgets the passwords of removed accounts."""
+    roles = [*map(account_role, names)]
+
+    def kept(values: Mapping[str, str]) -> dict[str, str]:
+        return {role: v for role, v in values.items() if role in roles or not role.startswith(ACCOUNT_ROLE)}
+
+    passwords = kept(secrets_file.passwords)
+    passwords |= {role: external.get(role) or make_password() for role in roles if role not in passwords}
+    return replace(
+        secrets_file,
+        passwords=passwords,
+        previous=kept(secrets_file.previous),
+        phases=kept(secrets_file.phases),
+    )
 
 
 def with_external_passwords(
@@ -97,7 +121,12 @@ def secrets_of(secrets_file: SecretsFile, *, auth: bool = True) -> Secrets:
     app = secrets_file.passwords["app"] if auth else None
     # A role that a newer Redkeep version added has an empty password until the next apply.
     others = {role: secrets_file.passwords.get(role, "") for role in ROLES[1:]}
-    return Secrets(app, **others, previous=secrets_file.previous)
+    accounts = {
+        role.removeprefix(ACCOUNT_ROLE): password
+        for role, password in secrets_file.passwords.items()
+        if role.startswith(ACCOUNT_ROLE)
+    }
+    return Secrets(app, **others, previous=secrets_file.previous, accounts=accounts)
 
 
 def password_from_environment(name: str, where: str) -> str:

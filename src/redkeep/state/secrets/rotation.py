@@ -29,7 +29,7 @@ from dataclasses import replace
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr, trn
-from redkeep.planning.hostfiles.acl import ROLES
+from redkeep.planning.hostfiles.acl import ROLES, is_application_role
 from redkeep.state.secrets.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
 
@@ -112,15 +112,16 @@ def _advance_passwords(secrets: SecretsFile) -> SecretsFile:
             passwords[role], previous[role] = previous[role], passwords[role]
         # The application's password now has no phase: its old password stays valid until ``finish_rotation``.
         phases = {**secrets.phases, **dict.fromkeys(accepted, USE)}
-        phases.pop("app", None)
+        phases = {r: phase for r, phase in phases.items() if not (r in accepted and is_application_role(r))}
         return replace(secrets, passwords=passwords, previous=previous, phases=phases)
     if used := {role for role, phase in secrets.phases.items() if phase == USE}:
         return _retire(secrets, used)
     return replace(secrets, phases={role: DONE for role, phase in secrets.phases.items() if phase == END})
 
 
-def finish_rotation(secrets: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
+def finish_rotation(secrets: SecretsFile, roles: Sequence[str] | None = None) -> SecretsFile:
     """Continues the rotations that wait for ``redkeep rotate --finish``. Leaves other rotations unchanged."""
+    roles = waiting_roles(secrets) if roles is None else roles
     ended = _retire(secrets, {r for r in roles if r in secrets.previous and r not in secrets.phases})
     if CA in roles and secrets.phases.get(CA) == WAIT:
         return replace(ended, phases={**ended.phases, CA: USE})
@@ -142,7 +143,11 @@ def for_hosts(secrets: SecretsFile) -> SecretsFile:
 
 def waiting_roles(secrets: SecretsFile) -> tuple[str, ...]:
     """Returns the roles (including the CA) whose old secret still works until ``finish_rotation``."""
-    roles = tuple(r for r in ROLES if r in secrets.previous and r not in secrets.phases)
+    roles = tuple(
+        r
+        for r in dict.fromkeys((*ROLES, *secrets.previous))
+        if r in secrets.previous and r not in secrets.phases
+    )
     return (*roles, CA) if secrets.phases.get(CA) == WAIT else roles
 
 
@@ -150,7 +155,7 @@ def rotation_lines(secrets: SecretsFile) -> list[str]:
     """Returns messages about unfinished rotations."""
     notes = []
     roles = rotating_roles(secrets)
-    if for_apps := [r for r in roles if r in ("app", CA) and secrets.phases[r] == ACCEPT]:
+    if for_apps := [r for r in roles if (r == CA or is_application_role(r)) and secrets.phases[r] == ACCEPT]:
         names = describe_roles(for_apps, "new ")
         notes.append(tr("{names}: the current credentials work until redkeep rotate --finish", names=names))
     if others := sorted(set(roles) - set(for_apps)):

@@ -1,0 +1,12 @@
+#!/bin/sh
+# Switches the applications' users off in the aclfiles of all servers below $BASE if $CLOSED is set, and on again if it is
+# empty. $MARK and $ACCOUNT are CLOSED_MARK and ACCOUNT_MARK of planning/hostfiles/acl.py. Root owns these folders.
+for file in "$BASE"/[0-9]*/conf/users.acl; do
+    [ -f "$file" ] || continue
+    sed -E -e "s/ off $MARK\$//" -e "${CLOSED:+/^user (default reset on|[^ ]+ reset on .*$ACCOUNT)/s/\$/ off $MARK/}" \
+        "$file" | (umask 077 && rm -f "$file.new" && cat >"$file.new") || exit 1
+    # The users are the same as before unless the disk is full.
+    [ "$(wc -l <"$file.new")" = "$(wc -l <"$file")" ] || exit 1
+    chown --reference="$file" "$file.new" && chmod --reference="$file" "$file.new" && sync "$file.new" &&
+        mv -f "$file.new" "$file" || exit 1
+done

@@ -1,0 +1,45 @@
+"""Compares the ACL users of the old server with the accounts of the deployment file."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from redkeep.keys.primaries import Primary
+from redkeep.messages import joined, tr
+from redkeep.migrate.migration import Sides
+from redkeep.migrate.oldserver import optional
+from redkeep.model.deploymentfile.editing import Entry
+from redkeep.planning.hostfiles.acl import acl_changes, digest, is_account
+from redkeep.planning.oldservers.users import old_users
+from redkeep.wire import replies
+
+
+async def _acl_list(node: Primary) -> list[str]:
+    return [replies.text(line) for line in await optional(node.client, "ACL", "LIST") or ()]
+
+
+async def accounts_are_applied(sides: Sides) -> bool:
+    wanted = filter(is_account, sides.new_node.acl)
+    return not acl_changes(wanted, await _acl_list(sides.new), sides.new.engine)
+
+
+async def missing_logins(sides: Sides) -> list[tuple[str, str, Entry]]:
+    """Returns each old user that could not log in to the deployment, why, and the entry of the file that lets it."""
+    return list(_missing_logins(sides, await _acl_list(sides.old)))
+
+
+def _missing_logins(sides: Sides, lines: list[str]) -> Iterator[tuple[str, str, Entry]]:
+    spec, passwords = sides.deployment.spec, sides.deployment.secrets.accounts
+    for user in old_users(lines, sides.old.engine, sides.new.engine, sentinels=spec.mode == "sentinel"):
+        if account := spec.accounts.get(user.name):
+            own = digest(passwords[user.name])
+            if other := [each for each in user.hashes if each not in (own, *account.password_sha256)]:
+                path = ("accounts", user.name, "password_sha256")
+                value = json.dumps([*account.password_sha256, *other])
+                yield user.name, tr("its account refuses the old password"), (path, value)
+        elif user.account:
+            effect = joined("; ", filter(None, [tr("as an account it keeps its password"), user.difference]))
+            yield user.name, effect, (("accounts", user.name), user.account)
+        else:
+            yield user.name, tr("it cannot become an account: {reason}", reason=user.difference), ((), "")
