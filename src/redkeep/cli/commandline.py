@@ -154,7 +154,7 @@ def _load_command(name: str) -> Any:
     command = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
     parent = typer.Typer(rich_markup_mode=None, add_completion=False)
     if isinstance(command, typer.Typer):
-        parent.add_typer(command, name=name, cls=Group)
+        parent.add_typer(command, name=name, cls=command.info.cls or Group)
         for subcommand in command.registered_commands:
             subcommand.cls = Command
     else:
