@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
 from redkeep.doctor.order import is_outage, is_trouble
+from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.doctor.rules.notchecked import NOT_CHECKED
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.messages.columns import left
@@ -51,7 +52,9 @@ def checked_text(checked: CheckResult) -> str:
     if checked.sentinels:
         heading += ", " + trn("{count} Sentinel", "{count} Sentinels", checked.sentinels)
     if any(name != "here" for name in checked.vantages):
-        heading += tr("; reachability as seen from {places}", places=joined(", ", checked.vantages))
+        heading += tr(
+            "; reachability as seen from {places}", places=joined(", ", map(vantage_text, checked.vantages))
+        )
     parts = [wrapped(heading, "", "    ")]
     titles = dict(_TITLES)
     last_title = ""

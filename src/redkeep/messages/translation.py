@@ -109,8 +109,8 @@ def _pieces(text: str, entries: Mapping[str, str], limit: int) -> Iterator[tuple
                 translation = _translate(message, entries, limit)
                 if translation != message:
                     yield text[done:start], text[done:start]
-                    has_stop = message.rstrip().endswith(".")
-                    yield translation.strip().removesuffix("。" if has_stop else ""), text[start:end]
+                    stop = r"[。.]\Z" if message.rstrip().endswith(".") else ""
+                    yield re.sub(stop, "", translation.strip()), text[start:end]
                     done = end
                     break
     yield text[done:], text[done:]

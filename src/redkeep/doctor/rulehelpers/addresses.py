@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 
-from redkeep.messages import tr
+from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.privateranges import is_loopback
 from redkeep.observe.advertised import advertised_addresses
+from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
 _WILDCARDS = ("*", "0.0.0.0", "::", "::*")
 
@@ -76,6 +77,11 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
     blocked = any(visit and visit.outcome != "untried" and not visit.connects for visit in visits)
     ip = parse_ip(node.address.host)
     return "" if blocked or node.live_view is None or is_loopback(ip) else ip
+
+
+def vantage_text(name: str) -> str:
+    """Returns the name of a vantage point for a message. Two of these names are words, and not hosts."""
+    return {HERE: tr("here"), THE_HOSTS: tr_in("vantage", "the hosts")}.get(name, name)
 
 
 def address_suffix(node: Node) -> str:

@@ -12,7 +12,12 @@ from collections.abc import Iterable, Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.addressrepairs import repair_cluster_nodes, repair_replicas, repair_sentinels
 from redkeep.doctor.repairs.sentinelrepairs import monitor_usable_address
-from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_other_hosts
+from redkeep.doctor.rulehelpers.addresses import (
+    announcing_peers,
+    reachable_address,
+    serves_other_hosts,
+    vantage_text,
+)
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.startadvice import start_advice
@@ -105,7 +110,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
                     "{address} ({sources}), from {places}: {problem}",
                     address=address,
                     sources=_sources(announced) or tr_in("address", "announced"),
-                    places=listed(vantage_names),
+                    places=listed(map(vantage_text, vantage_names)),
                     problem=problem,
                 ),
                 _address_fix(checkup, address, owner, connects, hangs=SILENT in problem),

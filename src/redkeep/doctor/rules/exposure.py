@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
-from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses
+from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses, vantage_text
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.messages import tr
@@ -62,7 +62,10 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
     for address, vantage_names in vantages.items():
         yield FindingDraft(
             str(address),
-            tr("the Cluster bus is reachable from {places}, without TLS", places=listed(vantage_names)),
+            tr(
+                "the Cluster bus is reachable from {places}, without TLS",
+                places=listed(map(vantage_text, vantage_names)),
+            ),
             _ALLOW_FROM
             if checkup.spec
             else tr(
@@ -85,7 +88,7 @@ def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
                 node.name,
                 tr(
                     "is reachable from {places} without TLS{address}",
-                    places=listed(vantage_names),
+                    places=listed(map(vantage_text, vantage_names)),
                     address=address_suffix(node),
                 ),
                 _ALLOW_FROM

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from redkeep.doctor.registry import Need, Rule
+from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
@@ -143,7 +144,7 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
         return "; ".join(
             tr(
                 "from {place}: {reason}",
-                place=name,
+                place=vantage_text(name),
                 reason=visit.detail if visit and visit.detail else tr("not tried"),
             )
             for name, visit in tried.items()
