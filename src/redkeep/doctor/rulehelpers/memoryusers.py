@@ -50,7 +50,7 @@ def key_text(key: LargeKey, use: MemoryUse) -> str:
         )
     elif group := crowded_group(key, use):
         remark = tr(", and in {count:,} consumers of the group {group}", count=group[1], group=group[0][:60])
-    size = f"{human(most)} ({_share(key.bytes, use)})"
+    size = _with_share(most, key.bytes, use)
     if not (key.exact and most == key.bytes):
         size = tr("about {amount}", amount=size)
     return tr(
@@ -81,7 +81,7 @@ def pattern_text(pattern: Pattern, use: MemoryUse) -> str:
     count, forever = f"{pattern.keys:,}", pattern.without_expiry or 0
     if not use.exact:
         count = tr("about {amount}", amount=count)
-    size = f"{human(pattern.bytes)} ({_share(pattern.bytes, use)})"
+    size = _with_share(pattern.bytes, pattern.bytes, use)
     text = tr(
         "{amount} keys {pattern} hold {size}", amount=count, pattern=pattern.pattern[:_MAX_NAME], size=size
     )
@@ -98,8 +98,9 @@ def pattern_text(pattern: Pattern, use: MemoryUse) -> str:
     return text
 
 
-def _share(size: int, use: MemoryUse) -> str:
-    return tr("{share:.0%} of all keys' memory", share=size / max(1, size, use.bytes + use.unexplained))
+def _with_share(shown: int, size: int, use: MemoryUse) -> str:
+    share = size / max(1, size, use.bytes + use.unexplained)
+    return tr("{size} ({share:.0%} of all keys' memory)", size=human(shown), share=share)
 
 
 def largest_user(node: Node) -> str:
@@ -121,7 +122,7 @@ def largest_user(node: Node) -> str:
         text = key_text(use.largest[0], use)
     else:
         text = pattern_text(pattern, use)
-    return f". {text[0].upper()}{text[1:]} (MEMORY USAGE)"
+    return tr(". {sentence} (MEMORY USAGE)", sentence=text[0].upper() + text[1:])
 
 
 def _bytes_outside_keys(node: Node) -> int:

@@ -26,7 +26,7 @@ def rising_evidence(node: Node, code: str, count: int, what: str = _REFUSED) -> 
         count=count,
         what=what,
         duration=duration(round(node.usage.seconds, 1)),
-        commands=f": {names}" if names else "",
+        commands=tr(": {commands}", commands=names) if names else "",
         senders=tr(", from {clients}", clients=senders) if senders else "",
         source="INFO errorstats, CLIENT LIST" if senders else "INFO errorstats",
     )
