@@ -50,7 +50,13 @@ allow_from:                       # clients that may connect. Default: all that 
   - 198.51.100.200
   - 198.51.100.0/25
 
-# none is for applications that cannot send a password. It requires clients: private and allow_from.
+# One address that survives failovers: a proxy at 127.0.0.1 of each application host (docs/endpoint.md). Not for a cluster.
+# endpoint:                       # Default: none
+#   port: 6379
+#   hosts:                        # name, ssh, public and fingerprint as under hosts; or the name of one of those; or local
+#     - {name: web-1, ssh: root@10.0.0.5}
+
+# none is for applications that cannot send a password. It requires clients: private, and allow_from or endpoint.
 auth: password                    # password | none
 # none: Sentinels tell every client where the primary is, without a password. For applications that cannot send one.
 sentinel_auth: password           # password | none

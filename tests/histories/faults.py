@@ -60,6 +60,13 @@ def kill_everything(world: World) -> None:
     world.place.kill_all()
 
 
+@fault(weight=2, fits=lambda setup: "endpoint" in setup)
+def stop_proxy(world: World) -> None:
+    require("endpoint" in world.file)
+    world.trouble("stop-proxy")
+    world.place.stop_proxy()
+
+
 @fault(fits=lambda setup: "watch" in setup and "origin" not in setup)
 def restart_watch(world: World) -> None:
     require(world.watch.running)

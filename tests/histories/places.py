@@ -8,7 +8,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,8 @@ from tests.ports import free_block
 
 from .catalogue import Setup
 
+#: The host of the proxy. No fault hits it.
+_APPLICATION_HOST = "a40"
 _SYSTEM_BASE = Path("/var/lib/redkeep")
 
 
@@ -35,12 +37,22 @@ class Local:
         Path(self.store).mkdir()
         parent = _SYSTEM_BASE if os.geteuid() == 0 else self.home / ".local/share/redkeep"
         self.base = str(parent / self.name)
-        self.port = free_block(16)
+        self._proxy_folder = f"{parent}-endpoint/{self.name}"
+        self.port = free_block(20)
         self.sentinel_port, self.operator_port = self.port + 10, self.port + 14
         stack.callback(self._remove)
 
     def entry(self, host: str) -> Any:
         return "local"
+
+    def endpoint(self) -> dict[str, Any]:
+        return {"port": self.port + 17, "hosts": ["local"]}
+
+    def on_application_host(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def stop_proxy(self) -> None:
+        self.shell("local", f"kill -9 -- -$(cat {self._proxy_folder}/run/pid)")
 
     def prepare_home(self, number: int) -> Path:
         """Without root, the deployment is in the home folder. So all computers have the same one."""
@@ -74,12 +86,13 @@ class Local:
         found = []
         for folder in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
-                if str((folder / "cwd").readlink()).startswith(self.base):
+                if str((folder / "cwd").readlink()).startswith((self.base, self._proxy_folder)):
                     found.append(int(folder.name))
         return found
 
     def _remove(self) -> None:
         self.kill_all()
+        shutil.rmtree(self._proxy_folder, ignore_errors=True)
         for folder in Path(self.base).parent.glob(f"{self.name}*"):
             shutil.rmtree(folder, ignore_errors=True)
 
@@ -96,9 +109,10 @@ class InLab:
         names = [f"{second_cloud if i % 3 == 2 else 'a'}{11 + i}" for i in range(count + spares)]
         self.members, self.spares = names[:count], names[count:]
         layers = ["redis"] if (setup["system"], setup["engine"]) == ("bookworm", "redis-package") else []
-        self.lab = stack.enter_context(
-            Lab(dict.fromkeys(names, setup["system"]), layers=layers, shared=self.store)
-        )
+        systems = dict.fromkeys(names, setup["system"])
+        if "endpoint" in setup:  # the HAProxy of Debian 11 is too old
+            systems[_APPLICATION_HOST] = setup["system"].replace("bullseye", "bookworm")
+        self.lab = stack.enter_context(Lab(systems, layers=layers, shared=self.store))
         for name in names if layers else []:
             self.lab.exec(name, "systemctl disable --now redis-server redis-sentinel", check=False)
         stack.enter_context(self.lab.inside("cli" if setup["clients"] == "public" else "rta"))
@@ -113,6 +127,17 @@ class InLab:
             "public": facts.public,
             "zone": zone,
         }
+
+    def endpoint(self) -> dict[str, Any]:
+        host = self.lab[_APPLICATION_HOST]
+        entry = {"name": host.name, "ssh": host.ssh, "public": host.public}
+        return {"port": 6410, "hosts": [entry | {"fingerprint": self.lab.ssh.fingerprint(host.name)}]}
+
+    def on_application_host(self) -> AbstractContextManager[None]:
+        return self.lab.inside(_APPLICATION_HOST)
+
+    def stop_proxy(self) -> None:
+        self.shell(_APPLICATION_HOST, f"systemctl stop redkeep-{self.name}-endpoint")
 
     def prepare_home(self, number: int) -> Path:
         home = self._folder / f"home-{number}"

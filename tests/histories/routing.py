@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import ssl
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +21,8 @@ class Access:
     sentinels: tuple[Address, ...] = ()
     sentinel_login: Login = Login()  # noqa: RUF009  immutable
     primary_name: str = ""
+    #: enters the network in which connections are opened
+    network: Callable[[], AbstractContextManager[None]] = nullcontext
 
     @classmethod
     def from_urls(cls, urls: Mapping[str, Any], open_sentinels: bool) -> Access:
@@ -62,7 +65,8 @@ class Router:
             address, asking = self._servers.get(tag) or self._first_server(), []
             for _ in range(4):
                 if address not in self._connections:
-                    self._connections[address] = Connection(address, self._access.login, self._timeout)
+                    with self._access.network():
+                        self._connections[address] = Connection(address, self._access.login, self._timeout)
                 replies = self._connections[address].pipeline([*asking, *commands])[len(asking) :]
                 errors = [str(reply).split() for reply in replies if isinstance(reply, Refused)]
                 if not errors or errors[0][0] not in ("MOVED", "ASK") or not isinstance(replies[-1], Refused):

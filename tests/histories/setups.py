@@ -66,6 +66,7 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
         "sentinel_auth": "- - - none" if setup["mode"] == "sentinel" else "-",
         "auth": "- - - - - none" if setup.get("clients") == "private" else "-",
         "data_dir": "- - - - all one" if in_lab(setup) else "-",
+        "endpoint": "-" if in_cluster(setup) else "- - yes",
         "origin": "- - - - - - release migration" + (" takeover" if _can_take_over(setup) else ""),
     }
     setup |= {key: value for key, words in optional.items() if (value := one(words)) != "-"}
@@ -83,6 +84,7 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
         setup.pop("passwords", None)
     if setup.get("origin") == "release":
         setup.pop("data_dir", None)
+        setup.pop("endpoint", None)
     if "auth" not in setup and "origin" not in setup and (accounts := one("- - - both only")) != "-":
         setup["accounts"] = accounts
     return setup
@@ -130,6 +132,8 @@ def first_file(setup: Setup, place: Any) -> File:
         file["application"] = {"enabled": setup["accounts"] == "both"}
     if "auth" in setup:
         file["allow_from"] = _NETWORKS
+    if "endpoint" in setup:
+        file["endpoint"] = place.endpoint()
     if setup.get("data_dir") == "all":
         file["data_dir"] = "/srv/data"
     if setup.get("data_dir") == "one":
@@ -191,6 +195,19 @@ def _host_details(file: File, place: Any) -> None:
         host |= {"network": host["name"][0], "fingerprint": place.lab.ssh.fingerprint(host["name"])}
 
 
+def _endpoint(file: File, place: Any) -> None:
+    if not file.pop("endpoint", None):
+        file["endpoint"] = place.endpoint()
+
+
+def _endpoint_port(file: File, place: Any) -> None:
+    file["endpoint"] = place.endpoint() | {"port": file.get("endpoint", place.endpoint())["port"] ^ 1}
+
+
+def with_endpoint(setup: Setup) -> bool:
+    return "endpoint" in setup
+
+
 def _always(setup: Setup) -> bool:
     return True
 
@@ -230,6 +247,8 @@ EDITS: dict[
         _toggle("allow_from", _NETWORKS),
         None,
     ),
+    "endpoint": (with_endpoint, _endpoint, None),
+    "endpoint-port": (with_endpoint, _endpoint_port, None),
     "data-dir": (in_lab, _toggle("data_dir", "/srv/disk"), None),
     "host-details": (in_lab, _host_details, None),
 }

@@ -95,6 +95,10 @@ def test_some_history_has_each_key_of_the_deployment_file() -> None:
         name="shop",
         members=["a11"],
         entry=lambda host: {"name": host, **entry},
+        endpoint=lambda: {
+            "port": 6400,
+            "hosts": [dict.fromkeys(["name", "ssh", "public", "fingerprint"], "")],
+        },
         store="/store",
         port=7000,
         sentinel_port=7010,

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -200,6 +200,9 @@ class World:
                     self.admin = Login(admin["password"], admin["user"], self.access.login.tls)
                     self.computer.secrets.add(self.admin.password)
         self.app.access = self.old.access if self.on_old_server else self.access
+        if urls.ok and "endpoint" in urls.json and not self.on_old_server:
+            address, login = address_of(urls.json["endpoint"]["url"]), replace(self.access.login, tls=None)
+            self.app.access = Access((address,), login, network=self.place.on_application_host)
         self._aim_probes()
 
     @property

@@ -17,6 +17,7 @@ from .recipe import (
     BASE_PACKAGES,
     DISTRIBUTIONS,
     EXTRAS,
+    IN_EVERY_REPOSITORY,
     LAYERS,
     RPM_FILES,
     Distribution,
@@ -44,7 +45,7 @@ def repository_of(name: str) -> Path:
     """The packages of a distribution that hosts can install, as a flat apt repository."""
     distribution = DISTRIBUTIONS[name]
     base = base_of(name)
-    groups = [LAYERS[group] for group in distribution.groups]
+    groups = [*(LAYERS[group] for group in distribution.groups), IN_EVERY_REPOSITORY]
     return built_once(
         repository_key(distribution), lambda into: fetch_packages(distribution, base, groups, into)
     )

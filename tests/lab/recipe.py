@@ -39,6 +39,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
 }
 """Package groups. Hosts can install them with apt, or start with them preinstalled as an image layer."""
 
+IN_EVERY_REPOSITORY = ("haproxy",)
+
 
 @dataclass(frozen=True, slots=True)
 class Extra:
@@ -55,6 +57,7 @@ EXTRAS: dict[str, Extra] = {
     "chinese": Extra(("locales",), "localedef -i zh_CN -f UTF-8 zh_CN.UTF-8"),
     "ufw": Extra(("ufw", "iptables"), "systemctl disable ufw.service"),
     "firewalld": Extra(("firewalld", "iptables"), _FIREWALLD_OFF),
+    "php": Extra(("php-cli", "php-redis"), "true"),
     "needrestart": Extra(("needrestart",), "true"),
     "dnf": Extra(
         ("dnf", "rpm", "createrepo-c", "firewalld", "iptables"),
@@ -118,7 +121,7 @@ def base_key(distribution: Distribution) -> str:
 
 def repository_key(distribution: Distribution) -> str:
     """The downloaded packages depend on the base image, so this cache key includes the base's key."""
-    groups = [LAYERS[group] for group in distribution.groups]
+    groups = [*(LAYERS[group] for group in distribution.groups), IN_EVERY_REPOSITORY]
     return _key("repository", distribution, base_key(distribution), groups, distribution.security)
 
 

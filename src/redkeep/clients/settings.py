@@ -40,6 +40,8 @@ class ConnectionDetails(Value):
     #: empty for the user ``default``
     account: str = ""
     database: int = 0
+    #: whether the one address in ``servers`` is that of a proxy, which follows failovers
+    is_endpoint: bool = False
 
 
 class SettingsFile(Value):
@@ -110,6 +112,7 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
         "cluster": details.mode == "cluster",
         "sentinel": details.mode == "sentinel",
         "standalone": details.mode == "standalone",
+        "no_failover": "The endpoint follows a failover" if details.is_endpoint else "No automatic failover",
         "tls": bool(details.ca),
         "login": details.needs_password,
         "account": details.account,

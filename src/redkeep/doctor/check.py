@@ -238,7 +238,7 @@ async def source_of_file(
             tr("--ssh is only for servers that Redkeep did not deploy"), where=str(file), next=hint
         )
     async with (
-        open_deployment(spec, file, save_state=False, approve=approve) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment,
         contact_removed(deployment) as removed,
     ):
         wanted = HostSelection(access.vantages, spec=spec, folder=deployment.local_state.root)

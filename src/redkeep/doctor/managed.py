@@ -79,7 +79,7 @@ async def examine_deployment(
     # would not be repairs, so they are left out.
     if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
         try:
-            steps = steps_left(state.desired, state.observed)
+            steps = steps_left(replace(state.desired, proxies=()), state.observed)  # see rules/endpoint.py
         except RedkeepError as error:
             plan_error = error.what
     checkup = replace(

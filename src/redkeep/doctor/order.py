@@ -33,6 +33,7 @@ URGENT = (
     "evicting-jobs",
     "announce-loopback",
     "announce-unroutable",
+    "endpoint-down",
     "certificate-expiring",
     "application-errors",
     "slow-commands",

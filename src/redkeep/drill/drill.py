@@ -21,6 +21,7 @@ from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.drill.clientwatch import client_load, remove_keys
 from redkeep.drill.eventlog import EventLog, record_events
 from redkeep.drill.inject import PreparedFault, prepare
+from redkeep.drill.proxyload import proxy_load, wait_for_proxies
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
@@ -80,7 +81,7 @@ async def drill(
         targeting.parse_groups(options.groups, [h.name for h in spec.hosts])
     async with (
         _build_client(spec, file, options.client, approve, emit) as client,
-        open_deployment(spec, file, save_state=False, approve=approve, base=base) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve, base=base, proxies=True) as deployment,
     ):
         state = await begin_change(deployment, "drill")
         targets = [_target(deployment, state, kind, options) for kind in options.faults]
@@ -206,7 +207,7 @@ async def _build_client(
         return
     library = find(name)
     program = clientprograms.require_program(library.name)
-    settings = await client_settings.client(spec, file, library, approve=approve, for_drill=True)
+    settings = await client_settings.client(spec, file, library, approve=approve, for_drill=True, direct=True)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
         emit(Note(tr("building a program with {title}; the first build downloads it", title=library.title)))
         texts = {f.name: f.text for f in settings.files}
@@ -228,27 +229,34 @@ async def _run_once(
     connect, _ = measure.connector_for_load(deployment, state, avoid=target.hosts)
     tags = measure.new_hash_tags({name: slot for name, (_, slot) in shards.items()})
     load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL_S)
+    through_proxies = proxy_load(deployment, state, target, options.rate)
     affected_shards = set(map(measure.shard_name, target.shards))
     affected = [stream for stream in load.streams if stream.shard in affected_shards]
     async with (
-        measure.cleanup_on_error(deployment, state, load.streams, keep=options.keep),
+        measure.cleanup_on_error(
+            deployment, state, [*load.streams, *through_proxies.streams], keep=options.keep
+        ),
         record_events(deployment, state) as log,
         client_load(client, measure.app_access(deployment, state), load.streams) as program,
     ):
         await load.start()
+        await through_proxies.start()
         try:
             await load.wait_for_writes()
+            await through_proxies.wait_for_writes()
             await asyncio.sleep(BASELINE_S)
             emit(Note(f"{target.fault}: {target.subject}"))
             fault_time, recovery_s = await _cause_and_undo(deployment, state, target, fault, affected, log)
+            await wait_for_proxies(through_proxies)
             client_impact = await program.impact(load.streams, affected, fault_time) if program else None
             await asyncio.sleep(BASELINE_S)
         finally:
-            await load.stop()
+            await asyncio.gather(load.stop(), through_proxies.stop())
     async with measure.primary_clients(deployment, state) as clients:
         impacts = [await _shard_impact(stream, fault_time, clients) for stream in load.streams]
+        of_proxies = [await _shard_impact(stream, fault_time, clients) for stream in through_proxies.streams]
         if not options.keep:
-            await measure.remove_test_keys(clients, load.streams)
+            await measure.remove_test_keys(clients, [*load.streams, *through_proxies.streams])
         if client:
             await remove_keys(clients, load.streams)
     affected_impacts = [impact for impact in impacts if impact.shard in affected_shards] or impacts
@@ -266,6 +274,7 @@ async def _run_once(
         reads=sum(stream.reads for stream in load.streams),
         events=events,
         client=client_impact,
+        proxies=tuple(of_proxies),
     )
 
 

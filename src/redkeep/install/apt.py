@@ -9,10 +9,10 @@ from redkeep.hostscripts import invocation
 from redkeep.install.installation import ABSENT
 
 #: A folder that exists only during an installation. It holds the original policy-rc.d and the units to disable afterwards.
-_STATE_DIR = "/var/lib/redkeep-apt"
+STATE_DIR = "/var/lib/redkeep-apt"
 
 #: After an interrupted installation, this script reports "not installed". Redkeep then resumes the installation.
-EXIT_IF_INTERRUPTED = f"[ ! -e {_STATE_DIR} ] || exit {ABSENT}\n"
+EXIT_IF_INTERRUPTED = f"[ ! -e {STATE_DIR} ] || exit {ABSENT}\n"
 
 
 class Apt:
@@ -38,7 +38,7 @@ class Apt:
     def install_script(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
         """Returns the installation script. If the script fails, it prints the end of its log."""
         wanted = [f"{package}={version}" if version else package for package in packages]
-        return invocation("install/apt", *wanted, UNITS=units, STATE=_STATE_DIR)
+        return invocation("install/apt", *wanted, UNITS=units, STATE=STATE_DIR)
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
         """Returns the packages with these build tools, and the packages that every build needs."""

@@ -18,6 +18,7 @@ from redkeep.migrate.lostkeys import lost_keys
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor, warn_about_old_members
 from redkeep.migrate.opening import open_sides
+from redkeep.migrate.proxies import cancel_front, leave_old_server
 from redkeep.migrate.record import forget_migration
 from redkeep.migrate.replicate import become_replica, promote
 from redkeep.migrate.result import MigrationResult
@@ -82,6 +83,7 @@ async def finish(
         if old_answers:
             async with sides.only_warn(tr("it is not proven that the old server refuses writes")):
                 result = replace(result, blocked=await blocked_writes(sides))
+        await leave_old_server(sides.deployment)
         await _clean_up(sides)
         return result
 
@@ -101,6 +103,8 @@ async def _finish_after_cutover(sides: Sides) -> None:
     if old_answers:
         await warn_about_old_members(sides)
     detail = tr("The old server keeps its data. There is no way back to it after this.")
+    if sides.deployment.old_server:
+        detail += tr(" The proxies of the endpoint close their connections once.")
     await sides.confirm(tr("end the migration from {source}?", source=sides.migration.source), detail)
     if copied:
         if old_answers and await blocked_writes(sides) != "all":
@@ -176,6 +180,8 @@ async def cancel(
     spec: Spec, file: Path, access: Access, *, approve: Approve, emit: Emit, accept_loss: bool = False
 ) -> MigrationResult:
     """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
+    if spec.endpoint and (left := await cancel_front(spec, file, approve)):
+        return MigrationResult("finished", left, way_back=False)
     async with open_sides(
         spec, file, approve, emit, access=access, ending=True, without_old=accept_loss
     ) as sides:
@@ -234,7 +240,7 @@ async def cancel(
                     await sides.new.client.call("CLUSTER", "RESET", "HARD")
             await reset_new_settings(sides)
         await _clean_up(sides)
-        return MigrationResult("cancelled", source, copied=sides.migration.copied)
+        return MigrationResult("cancelled", source, copied=sides.migration.copied, endpoint=sides.endpoint)
 
 
 async def _clean_up(sides: Sides) -> None:

@@ -22,6 +22,7 @@ from redkeep.migrate.fence import (
     save_fence,
     stop_writes,
 )
+from redkeep.migrate.front import cutover_changes
 from redkeep.migrate.keysteps import Json, compare_result
 from redkeep.migrate.keywork import KeyWork, key_work, require_storable
 from redkeep.migrate.lastcopy import QUIET_SECONDS
@@ -145,7 +146,7 @@ async def _confirm(sides: Sides, fence: Fence, copied: Json) -> None:
         )
         detail += tr("If a write arrives meanwhile, the primary does not change.")
         changes.insert(0, _UNBLOCKED[fence.blocks])
-    await sides.confirm_cutover(detail, changes)
+    await sides.confirm_cutover(detail, [*await cutover_changes(sides), *changes])
 
 
 async def _check_again(sides: Sides) -> Blocked:

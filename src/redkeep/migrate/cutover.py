@@ -27,6 +27,7 @@ from redkeep.migrate.control import (
 from redkeep.migrate.copiedcutover import cut_over_copied
 from redkeep.migrate.crashes import recover_new_server, two_primaries_error, write_to_disk
 from redkeep.migrate.fence import allow_writes, blocked_writes
+from redkeep.migrate.front import cutover_changes, hold_connections
 from redkeep.migrate.intocluster import forget_old_server
 from redkeep.migrate.latewrites import late_writes, late_writes_error
 from redkeep.migrate.link import SyncFailed, start_reconnecting, stop_reconnecting, wait_for_sync
@@ -93,10 +94,12 @@ async def cut_over(
     async with open_sides(
         spec, file, approve, emit, access=access, start=False, accept_loss=accept_loss
     ) as sides:
+        if sides.migration.phase in ("following", "moved"):
+            await sides.lead_proxies()
         await recover_new_server(sides)
         result, pause_ms, skipped = MigrationResult("following", sides.migration.source), None, ""
         if sides.migration.copied:
-            return await cut_over_copied(sides)
+            return replace(await cut_over_copied(sides), endpoint=sides.endpoint)
         await open_tunnels(sides, restart=False)
         if sides.migration.phase == "moved" and await is_primary(sides.old):
             await _refuse_second_primary(sides)
@@ -122,7 +125,13 @@ async def cut_over(
         if sides.migration.phase == "cut-over":
             await stop_reconnecting(sides)
             pause_ms = await _swap_roles(sides, back=False, skipped=skipped)
-        result = replace(result, phase="cut-over", writes_held_ms=pause_ms, way_back=False)
+        result = replace(
+            result,
+            phase="cut-over",
+            writes_held_ms=pause_ms,
+            way_back=False,
+            endpoint=sides.endpoint,
+        )
         await _complete_cutover(sides)
         async with sides.only_warn(tr("the old server does not replicate from the deployment")):
             result = replace(result, way_back=await replicate_from_new(sides))
@@ -257,7 +266,7 @@ async def _confirm_cutover(sides: Sides) -> None:
             old=sides.old.engine.name,
             new=sides.new.engine.name,
         )
-    await sides.confirm_cutover(detail, changes)
+    await sides.confirm_cutover(detail, [*await cutover_changes(sides), *changes])
 
 
 async def _check_one_primary(sides: Sides) -> None:
@@ -329,6 +338,7 @@ async def _swap_roles(sides: Sides, *, back: bool, skipped: str = "") -> int:
     }
     path, stdin = f"{deployment.layout.base}/bin/cutover", shell_variables(values).encode()
     await sides.new_host.write([RemoteFile(path, script("migrate/cutover").encode(), 0o755)])
+    await hold_connections(sides)
     result = await sides.new_host.run(
         f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT_S
     )

@@ -23,11 +23,13 @@ from redkeep.keys.primaries import (
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.migrate.control import kept_alive, name_connections
+from redkeep.migrate.proxies import require_reachable_proxies, update_proxies
 from redkeep.migrate.record import Migration, store_migration
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.privateranges import is_loopback
+from redkeep.model.proxy import FRONT
 from redkeep.model.slots import SLOTS
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
@@ -160,6 +162,20 @@ class Sides:
         await store_migration(self.deployment, self.migration)
         if "phase" in changes:
             self.reached = ""
+        if changes.get("phase") in ("following", "moved"):
+            await self.lead_proxies()
+
+    @property
+    def endpoint(self) -> str:
+        """The proxies' address if they stand in front of the old server (``front.py``). Otherwise empty."""
+        endpoint = self.deployment.spec.endpoint
+        return str(endpoint.address) if endpoint and FRONT in self.deployment.unfinished.requests else ""
+
+    async def lead_proxies(self) -> None:
+        """Leads the proxies to the side that is the primary in this phase."""
+        if self.endpoint:
+            async with self.only_warn(tr("a proxy might lead to the wrong server. Repeat the command")):
+                await update_proxies(self.deployment)
 
     @contextlib.asynccontextmanager
     async def open_copy(self) -> AsyncIterator[Primaries]:
@@ -243,7 +259,15 @@ class Sides:
         if self.into_cluster and not self.old_primaries.cluster and not back:
             changes = [*changes, tr("they must use a Cluster client")]
         warnings = () if back else [recognized(text) for text in self.migration.warnings]
-        await self.confirm(text, detail, [first, *changes, *warnings])
+        firsts = [first]
+        if address := self.endpoint:
+            require_reachable_proxies(self.deployment)
+            firsts = []
+            detail += tr(
+                " Applications that use the endpoint {address} follow by themselves. Others need a restart.",
+                address=address,
+            )
+        await self.confirm(text, detail, [*firsts, *changes, *warnings])
 
     async def run_step(self, step: Step) -> None:
         """Runs one plan step, as ``apply`` would."""

@@ -64,7 +64,7 @@ async def open_sides(
     With ``without_old``, neither is an old server that refuses the login.
     If ``start`` is false, a new server that is down is not started. Then ``new_primaries`` is empty.
     """
-    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         state = await deployment.observe()
         _require_all_hosts(deployment, state)
         begun = MIGRATE in deployment.unfinished.requests or not url

@@ -45,6 +45,8 @@ class MigrationResult(Value):
     settings: Sequence[Change] = ()
     #: for "settings-written": whether keys were copied by an earlier command
     under_way: bool = False
+    #: the address of the proxies, if they stand in front of the old server
+    endpoint: str = ""
 
     def as_json(self) -> dict[str, Any]:
         differences = [

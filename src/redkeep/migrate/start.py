@@ -14,6 +14,7 @@ from redkeep.migrate.checks import check_address, check_before_start, check_data
 from redkeep.migrate.cleanup import stop_replicating
 from redkeep.migrate.compatibility import application_warnings
 from redkeep.migrate.crashes import remove_append_only_file
+from redkeep.migrate.front import stand_in_front
 from redkeep.migrate.keysteps import Json, compare_result
 from redkeep.migrate.keywork import first_step, require_storable
 from redkeep.migrate.lostkeys import refuse_lost_keys, remember_old_server
@@ -78,7 +79,8 @@ async def migrate(
             await _confirm(sides, why_no_replication)
         elif choices.by_copy and not sides.migration.copied:
             await _change_to_copying(sides)
-        return replace(await _copy(sides), settings=changes)
+        await stand_in_front(sides)
+        return replace(await _copy(sides), settings=changes, endpoint=sides.endpoint)
 
 
 async def _offer_settings(sides: Sides, changes: list[Change], choices: Choices) -> bool:

@@ -130,6 +130,8 @@ class DrillRun(Value):
     reads: int
     events: tuple[NodeEvent, ...]
     client: ClientImpact | None = None
+    #: the test clients that write through the proxies of ``endpoint``; ``shard`` is the application host
+    proxies: tuple[ShardImpact, ...] = ()
 
     @property
     def acknowledged(self) -> int:
@@ -148,6 +150,11 @@ class DrillRun(Value):
         times = self.as_dict("window_ms", "voted_ms", "redundant_again_ms")
         shards = [impact.as_json() for impact in self.impacts]
         events = [event.as_json() for event in self.events]
+        if self.proxies:
+            counts["proxies"] = [
+                {"host": p.shard} | p.as_dict("window_ms", "acknowledged", "lost", "errors")
+                for p in self.proxies
+            ]
         return (
             self.as_dict("fault", "subject", "client") | times | counts | {"shards": shards, "events": events}
         )

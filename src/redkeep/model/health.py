@@ -20,6 +20,7 @@ HealthState = Literal["ok", "migrating", "degraded", "down"]
 APPLY, CHECK = "redkeep apply", "redkeep check"
 
 NODES_ANSWER = tr("every node answers")
+PROXIES_WORK, PROXIES_CURRENT = "every proxy leads to the primary", "every proxy is up to date"
 
 
 class Condition(Value):

@@ -20,8 +20,10 @@ STAGES = {
     ),  # first, because such a server refuses Redkeep too
     "logins": tr("give replicas and Sentinels their own users"),  # at the end of a takeover
     "engine": tr("install the server software"),
+    "haproxy": tr("install or remove proxies"),  # before the hosts record which proxies exist
     "host": tr("prepare hosts"),  # users, kernel settings, folders, firewall
     "open": tr("open ports in the hosts' firewalls"),
+    "proxies": tr("update proxies"),
     "files": tr("write configuration"),  # also ACL files, certificates, units
     "certificates": tr("load new certificates"),  # every new connection between nodes depends on them
     "start": tr("start servers"),
@@ -30,6 +32,7 @@ STAGES = {
     "replicate": tr("start replication"),
     "monitor": tr("set up Sentinels"),
     "settings": tr("change settings"),  # at run time
+    "endpoint": tr("start proxies"),
     "settle": tr("repair interrupted moves of hash slots"),
     "move": tr("move hash slots"),
     "switchover": tr("switch over a primary"),  # one shard after the other

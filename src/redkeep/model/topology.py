@@ -17,6 +17,7 @@ from redkeep.model.engine import Engine
 from redkeep.model.hostfirewall import HostFirewall
 from redkeep.model.kept import KeptCopy, oldest_first
 from redkeep.model.process import ProcessFacts
+from redkeep.model.proxy import ProxyReport
 from redkeep.model.slots import SlotRange
 from redkeep.model.values import Value
 
@@ -257,6 +258,22 @@ class HostFacts(Value):
     kept: tuple[KeptCopy, ...] = ()
 
 
+class ProxyView(Value):
+    """An application host of ``endpoint``, and its proxy."""
+
+    facts: HostFacts
+    #: the path of HAProxy and its version as (major, minor); empty if it is not installed
+    program: str = ""
+    version: tuple[int, ...] = ()
+    running: bool = False
+    #: the port in the configuration file on the host; 0 without that file
+    port: int = 0
+    #: the ID of the deployment that wrote that file
+    owner: str = ""
+    #: ``None`` if the proxy does not answer
+    report: ProxyReport | None = None
+
+
 class Observed(Value):
     """One observation of a deployment, keyed by host name and node name."""
 
@@ -264,6 +281,8 @@ class Observed(Value):
     nodes: Mapping[str, NodeView | Unreachable]
     #: processes of nodes that were set up without Redkeep, and are not taken over yet (``planning/takeover.py``)
     adopted: Mapping[str, ProcessFacts] = field(default_factory=dict)
+    #: application host -> its proxy; empty for commands that do not connect to those hosts
+    proxies: Mapping[str, ProxyView | Unreachable] = field(default_factory=dict)
 
     @cached_property
     def facts(self) -> dict[str, HostFacts]:

@@ -9,6 +9,7 @@ from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.accountrights import account_changes
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.endpoint import proxy_changes
 from redkeep.planning.hostfiles.acl import APP, needs_no_password, revoked_rights
 from redkeep.planning.hostfiles.redisconf import event_flags
 from redkeep.planning.identity import recorded_addresses
@@ -32,13 +33,14 @@ def application_changes(
         *_lost_rights(desired, observed, plan, rotating),
         *account_changes(desired, observed, rotating),
         *_lost_settings(desired, observed),
+        *proxy_changes(desired, observed),
     ]
     return tuple(dict.fromkeys(changes))
 
 
 def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str, ...]:
     """Returns a note about a new primary, but only in standalone mode, where applications use the primary's address."""
-    if desired.spec.mode != "standalone":
+    if desired.spec.mode != "standalone" or desired.spec.endpoint:
         return ()
     return (
         tr(

@@ -17,6 +17,7 @@ from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
+from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.unixsocket import socket_settings, with_socket
 from redkeep.planning.identity import Identity
@@ -253,6 +254,8 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
             initial_config += f"replicaof {primary[0]} {primary[1]}\n"
     owner = layout.user or "root"
     files = []
+    if users and spec.endpoint:
+        users = (*users, proxy_user(engine, secrets, sentinel=sentinel))
     if users:
         users += account_users(spec, engine, secrets, sentinel=sentinel)
         users = (*users, *inputs.unmanaged_users.get(placed.name, ()))

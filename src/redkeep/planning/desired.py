@@ -15,7 +15,7 @@ from redkeep.model.hostfirewall import Opening
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, NodeView, Observed, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.layout import Layout, NodePaths
+from redkeep.planning.hostfiles.layout import Layout, NodePaths, ProxyLayout
 from redkeep.planning.hostfiles.redisconf import NodeNetwork
 
 
@@ -64,6 +64,16 @@ class DesiredHost(Value):
     openings: tuple[Opening, ...] = ()
 
 
+class DesiredProxy(Value):
+    """The proxy on an application host. One that is to be removed has no files."""
+
+    host: str
+    layout: ProxyLayout
+    files: tuple[RemoteFile, ...] = ()
+    #: what the proxy reports once it has loaded these files
+    version: str = ""
+
+
 class Desired(Value):
     """The desired state of the whole deployment. Node names are unique, and nodes are in placement order.
 
@@ -83,6 +93,9 @@ class Desired(Value):
     final: Desired | None = None
     #: hosts that the operator declared permanently lost (``apply --lost``)
     lost_hosts: frozenset[str] = frozenset()
+    #: one for each entry of ``Observed.proxies``
+    proxies: tuple[DesiredProxy, ...] = ()
+    deployment_id: str = ""
 
     @property
     def servers(self) -> tuple[DesiredNode, ...]:

@@ -18,6 +18,7 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.formats import Document, Format
 from redkeep.model.privateranges import is_private
+from redkeep.model.proxy import ProxyRecord
 from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
@@ -75,6 +76,8 @@ class Identity(Value):
     clients: str = ""
     #: the engine that was chosen; not under the key ``engine``, which marks format 0
     software: EngineRecord | None = None
+    #: application host -> its proxy
+    proxies: Mapping[str, ProxyRecord] = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -116,6 +119,8 @@ class Identity(Value):
         record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # stored key names
         if software := record.pop("software"):
             record["software"] = software.as_json()
+        if proxies := record.pop("proxies"):
+            record["proxies"] = {host: proxy.as_json() for host, proxy in proxies.items()}
         return json.dumps(
             IDENTITY.numbered(record), default=sorted, sort_keys=True
         )  # sets become sorted lists
@@ -175,6 +180,7 @@ class Identity(Value):
             str(data["way"]),
             str(data["clients"]),
             EngineRecord.from_document(data["software"]) if "software" in data else None,
+            {str(host): ProxyRecord.from_document(proxy) for host, proxy in data.get("proxies", {}).items()},
         )
 
 
@@ -331,6 +337,11 @@ def stored_engine(hosts: Mapping[str, HostFacts | Unreachable]) -> EngineRecord 
     """Returns the newest record of the chosen engine."""
     newest = max(identities(hosts).values(), key=attrgetter("serial"), default=None)
     return newest.software if newest else None
+
+
+def stored_proxies(hosts: Mapping[str, HostFacts | Unreachable]) -> Mapping[str, ProxyRecord]:
+    newest = max(identities(hosts).values(), key=attrgetter("serial"), default=None)
+    return newest.proxies if newest else {}
 
 
 def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:

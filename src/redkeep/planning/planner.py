@@ -7,6 +7,7 @@ from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
+from redkeep.planning.endpoint import proxy_steps
 from redkeep.planning.hostfirewall import firewall_steps
 from redkeep.planning.oldservers.sharedlogin import own_login_steps
 from redkeep.planning.provision import has_other_credentials, provision_steps
@@ -48,5 +49,6 @@ def plan(desired: Desired, observed: Observed) -> Plan:
         steps += monitoring_steps(desired, observed)
         steps += sentinel_address_steps(desired, observed)
     steps += reconfigure_steps(desired, observed)
+    steps += proxy_steps(desired, observed)
     steps += removal_steps(desired, observed)
     return Plan.of(steps)

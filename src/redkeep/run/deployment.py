@@ -21,10 +21,12 @@ from redkeep.install.choice import Option
 from redkeep.messages import joined, tr, trn
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.proxy import FRONT, OldServer
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired
+from redkeep.planning.endpoint import allowing_proxies, with_proxies
 from redkeep.planning.enginerecord import EngineRecord, completed
 from redkeep.planning.hostfiles.accountacl import tester_password
 from redkeep.planning.hostfiles.acl import ADMIN, APP, TESTER, Secrets, users_to_keep
@@ -38,6 +40,7 @@ from redkeep.planning.identity import (
     stored_decisions,
     stored_engine,
     stored_membership,
+    stored_proxies,
     without_old_servers,
 )
 from redkeep.planning.oldservers.members import local_address
@@ -58,6 +61,7 @@ from redkeep.planning.switchover import is_writable
 from redkeep.planning.upgrade import retained_engines
 from redkeep.run import oldnodes
 from redkeep.run.fleet import Fleet
+from redkeep.run.proxies import Proxies
 from redkeep.state import members
 from redkeep.state.hostrecords import read_host_records
 from redkeep.state.journal import Journal
@@ -67,7 +71,7 @@ from redkeep.state.secrets.hostsecrets import HostRecord, newer_record
 from redkeep.state.secrets.passwords import secrets_of
 from redkeep.state.secrets.rotation import for_hosts, next_phase, rotating_roles
 from redkeep.state.secrets.secretsfile import CA, SecretsFile
-from redkeep.state.unfinished import Unfinished
+from redkeep.state.unfinished import MIGRATE, Unfinished
 from redkeep.wire.client import Login
 from redkeep.wire.tls import client_context
 
@@ -97,6 +101,7 @@ class Deployment:
     #: whether passwords, certificates and the journal are written to the local state (``.redkeep/``)
     save_state: bool
     unfinished: Unfinished
+    proxies: Proxies
     #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
     temporary: bool = False
     #: node -> run ID of its process; the node is restarted if it still has this run ID
@@ -125,6 +130,7 @@ class Deployment:
     _observed_roles: dict[str, ObservedRole] = field(default_factory=dict)
     _found_members: StoredMembership | None = None
     _pki: Any = None
+    _state: State | None = None
     _expected_engine: Engine = field(default_factory=lambda: Engine("redis", Version(7, 0)))
 
     @property
@@ -297,7 +303,32 @@ class Deployment:
         )
         if updated != inputs:
             desired = compose(updated)
-        return State(observed, self._installed, address_plan, tls, desired, inputs.identity)
+        self._state = State(observed, self._installed, address_plan, tls, desired, inputs.identity)
+        return self._with_proxies(self._state)
+
+    async def observe_proxies(self) -> State:
+        """Like ``observe``, but keeps the last observation of the deployment's hosts and nodes."""
+        assert self._state is not None
+        await self.proxies.observe(stored_proxies(self._facts), self.confirmed_removals, self.lost_hosts)
+        return self._with_proxies(self._state)
+
+    def _with_proxies(self, state: State) -> State:
+        observed = replace(state.observed, proxies=dict(self.proxies.views))
+        layouts = {name: self.proxies.layout(name) for name in observed.proxies}
+        desired = with_proxies(
+            state.desired, observed, layouts, state.identity.id, self.secrets, self.old_server
+        )
+        return replace(state, observed=observed, desired=desired)
+
+    @property
+    def old_server(self) -> OldServer | None:
+        """The old server of a migration, while the proxies have it in their configuration."""
+        front, migration = self.unfinished.requests.get(FRONT), self.unfinished.requests.get(MIGRATE, {})
+        phase, copied = migration.get("phase", "following"), migration.get("copied")
+        if not front or (copied and phase == "moved"):
+            return None
+        rule = "old" if copied or phase == "following" else "back" if phase == "back" else "cut-over"
+        return OldServer(front["host"], int(front["port"]), front["ca"], front["certificate"], rule)
 
     async def _observe_nodes(self, desired: Desired) -> dict[str, NodeView | Unreachable]:
         """Queries the nodes. Skips nodes that were never started: another program on their port would get the password."""
@@ -391,6 +422,7 @@ class Deployment:
             self._facts, self.confirmed_removals | members.removed_here(self.local_state)
         )
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned_hosts.items()}
+        await self.proxies.observe(stored_proxies(self._facts), self.confirmed_removals, self.lost_hosts)
         if self.engine_option is None:
             self.engine_record = stored_engine({name: self._facts[name] for name in reachable})
         if engine:
@@ -551,13 +583,14 @@ class Deployment:
         unreachable_removed = [
             h for h in self.membership.removed_hosts if isinstance(self._facts[h], Unreachable)
         ]
+        proxies = self.proxies.records(public_servers=plan.address_mode != "private")
         return ComposeInputs(
-            spec=self.spec,
+            spec=allowing_proxies(self.spec, proxies),
             membership=self.membership,
             addresses=plan,
             tls=tls,
             secrets=self.secrets,
-            identity=replace(identity, software=self.engine_record).as_successor_of(
+            identity=replace(identity, software=self.engine_record, proxies=proxies).as_successor_of(
                 identities(self._facts).values(), unreachable_removed, self.cleaned_hosts
             ),
             layout=self.layout,

@@ -16,6 +16,7 @@ from redkeep.errors import HostError, HostUnreachable, RedkeepError, WireError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.sessions import Sessions
 from redkeep.hosts.tcpconnections import connections
 from redkeep.messages import tr
 from redkeep.model.checkup import TOO_MANY_CLIENTS
@@ -69,6 +70,8 @@ class Fleet:
     tls: ssl.SSLContext | None = None
     #: host -> a context that trusts the certificates stored on that host
     host_tls: dict[str, ssl.SSLContext] = field(default_factory=dict)
+    #: the application hosts of ``endpoint`` (``proxies.py``)
+    proxies: Sessions = field(default_factory=Sessions)
     _clients: dict[str, Client] = field(default_factory=dict)
     _preconnected: dict[str, Connection] = field(default_factory=dict)
 
@@ -211,4 +214,6 @@ class Fleet:
         for client in self._clients.values():
             client.close()
         self._clients.clear()
-        await asyncio.gather(*(h.close() for h in self.hosts.values()), return_exceptions=True)
+        await asyncio.gather(
+            *(h.close() for h in {*self.hosts.values(), *self.proxies.hosts.values()}), return_exceptions=True
+        )

@@ -31,6 +31,7 @@ from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet
 from redkeep.run.loadfailures import recovery_conditions
+from redkeep.run.proxyhealth import proxy_conditions
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.lock import lock_holder
 from redkeep.state.unfinished import migration_status, restore_command
@@ -60,10 +61,13 @@ async def assess(
     if stale:
         state = await deployment.observe(hosts=bool(spec.backup), engine=False)  # backups are set up last
     migration = migration_status(deployment.unfinished, state.observed)
-    conditions, backup = await asyncio.gather(
-        _serving(fleet, state, migration), backup_times(deployment, fleet.reachable_hosts)
+    conditions, backup, of_proxies = await asyncio.gather(
+        _serving(fleet, state, migration),
+        backup_times(deployment, fleet.reachable_hosts),
+        proxy_conditions(deployment, state),
     )
     conditions += [
+        *of_proxies,
         *host_conditions(state.desired, state.observed),
         *limit_conditions(state.observed),
         *_certificate_conditions(state.observed),
@@ -216,6 +220,7 @@ def _change_conditions(
     if holder or not deployment.unfinished.was_applied(deployment.spec):
         return  # differences are expected
     # Another version of Redkeep wrote other files and settings. That is no fault, so only other differences count.
+    state = replace(state, desired=replace(state.desired, proxies=()))  # proxies have conditions of their own
     pending = pending_steps(state, _NEVER_AFTER_UPGRADE if deployment.unfinished.upgraded else None)
     if not pending and any(node.name not in observed.views for node in state.desired.nodes):
         yield Condition("deployment", title, "unknown")

@@ -20,6 +20,7 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
+from redkeep.run.proxies import Proxies
 from redkeep.state import format0, members
 from redkeep.state.hostrecords import read_host_records
 from redkeep.state.localstate import LocalState
@@ -45,6 +46,7 @@ async def open_deployment(
     sessions: Sessions | None = None,
     base: str | None = None,
     adopt: str | None = None,
+    proxies: bool = False,
 ) -> AsyncIterator[Deployment]:
     """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
@@ -52,7 +54,8 @@ async def open_deployment(
     they exist only in memory. A new deployment saves nothing until ``Deployment.save_secrets`` is called.
 
     ``base`` is a temporary folder for the servers of ``redkeep demo``. To take over a deployment that was set up by
-    hand, pass its application password as ``adopt``.
+    hand, pass its application password as ``adopt``. With ``proxies``, the application hosts of ``endpoint`` are
+    observed too.
 
     Raises ``NewerRecord`` or ``DamagedRecord``; see ``state/hostrecords.py``.
     """
@@ -117,6 +120,7 @@ async def open_deployment(
             fleet,
             save_state,
             unfinished,
+            Proxies(spec, fleet, local_state, approve if proxies else None),
             temporary=base is not None,
             takes_over=adopt is not None,
         )

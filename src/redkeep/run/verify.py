@@ -23,9 +23,11 @@ from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.health import readiness
+from redkeep.run.proxyhealth import write_problem
 from redkeep.wire.client import Client
 
 _KEY_PREFIX = "redkeep:verify"
@@ -70,6 +72,7 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
         checks = [Check(c.name, c.answer == "yes", c.text) for c in conditions]
         if all(c.ok for c in checks):
             checks += await _check_writes(deployment, desired, views)
+            checks += await _check_proxies(deployment, state, Observed({}, views))
         if all(c.ok for c in checks) or time.monotonic() > deadline:
             return checks
         await asyncio.sleep(0.05)
@@ -115,6 +118,15 @@ async def _check_writes(
             return await _check_write(deployment, node, cluster.me.slots if cluster else ())
 
     return await asyncio.gather(*(check(node) for node in desired.servers if is_primary(observed, node)))
+
+
+async def _check_proxies(deployment: Deployment, state: State, observed: Observed) -> list[Check]:
+    proxies = list(reachable_proxies(state.desired, state.observed))
+    problems = await asyncio.gather(*(write_problem(deployment, state, observed, *each) for each in proxies))
+    return [
+        Check(tr("written through the proxy on {host}", host=proxy.host), not problem, problem)
+        for (proxy, _), problem in zip(proxies, problems, strict=True)
+    ]
 
 
 def _client_host(deployment: Deployment) -> tuple[Host, str]:

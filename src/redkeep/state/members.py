@@ -15,6 +15,7 @@ from typing import Any
 
 from redkeep.messages import tr
 from redkeep.model.formats import Format
+from redkeep.model.proxy import ProxyRecord
 from redkeep.model.values import Value
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.placement import host_of
@@ -29,6 +30,8 @@ class Members(Value):
     nodes: frozenset[str] = frozenset()
     #: host name -> its entry in the deployment file
     hosts: Mapping[str, Any] = field(default_factory=dict)
+    #: the application hosts of ``endpoint``
+    proxies: Mapping[str, ProxyRecord] = field(default_factory=dict)
 
 
 def read(local_state: LocalState) -> Members:
@@ -39,17 +42,26 @@ def read(local_state: LocalState) -> Members:
     return MEMBERS.read(
         text,
         str(local_state.folder / _FILE),
-        lambda document: Members(frozenset(map(str, document["nodes"])), dict(document["hosts"])),
+        lambda document: Members(
+            frozenset(map(str, document["nodes"])),
+            dict(document["hosts"]),
+            {host: ProxyRecord.from_document(p) for host, p in document.get("proxies", {}).items()},
+        ),
     )
 
 
 def save(
-    local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
+    local_state: LocalState,
+    identity: Identity,
+    *,
+    done: bool,
+    unreachable: Collection[str] = (),
+    proxies: Mapping[str, ProxyRecord] | None = None,
 ) -> None:
     """Saves the members from ``identity``, the record of the deployment that each host stores.
 
     Removed members stay in the file until the change is ``done``. Removed hosts that are ``unreachable`` stay even
-    then, because their servers might still run (``removedhosts.py``).
+    then, because their servers might still run (``removedhosts.py``). ``proxies`` are those in the deployment file.
     """
     before = read(local_state)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
@@ -61,8 +73,12 @@ def save(
         if entry.get("entry") and (name in staying or name not in before.hosts)
     }
     hosts = {**{n: e for n, e in before.hosts.items() if not done or n in unreachable}, **entries}
-    if Members(nodes, hosts) != before:
-        document = MEMBERS.numbered({"nodes": sorted(nodes), "hosts": hosts})
+    proxies = {n: p for n, p in before.proxies.items() if not done or n in identity.proxies} | dict(
+        proxies or {}
+    )
+    if Members(nodes, hosts, proxies) != before:
+        recorded = {"proxies": {name: proxy.as_json() for name, proxy in proxies.items()}} if proxies else {}
+        document = MEMBERS.numbered({"nodes": sorted(nodes), "hosts": hosts, **recorded})
         local_state.write(_FILE, json.dumps(document, indent=2).encode())
 
 

@@ -190,6 +190,7 @@ def _digest(spec: Spec) -> str:
     unused |= {} if spec.data_dir else {"data_dir": True}
     unused |= {} if spec.accounts else {"accounts": True}
     unused |= {"application": {"enabled"}} if spec.application.enabled else {}
+    unused |= {} if spec.endpoint else {"endpoint": True}
     return hashlib.sha256(spec.model_dump_json(exclude=unused).encode()).hexdigest()
 
 

@@ -50,6 +50,7 @@ from redkeep.state.secrets.rotation import begin_rotation
 from redkeep.state.secrets.secretsfile import make_password
 from redkeep.state.unfinished import MIGRATE
 from redkeep.usecases.destroy import take_down
+from redkeep.usecases.endpoint import check_proxy_removals, require_proxies_for
 from redkeep.usecases.engine import flaw_risk, mixed_versions_risk
 from redkeep.usecases.neededtools import tool_findings
 from redkeep.usecases.plan import (
@@ -74,6 +75,7 @@ _MAX_EXTRA_ROUNDS = 3
 #: the observation before the first stage.
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", "open", "close", ""}
+    | {"haproxy", "proxies", "endpoint"}
 )
 _ROTATION_PAUSED = tr("old and new passwords and certificates both work; run the command again to continue")
 
@@ -129,7 +131,14 @@ async def apply(
     started = sessions.begun if sessions else time.monotonic()
     async with (
         open_deployment(
-            spec, file, save_state=True, approve=approve, sessions=sessions, base=base, adopt=adopt
+            spec,
+            file,
+            save_state=True,
+            approve=approve,
+            sessions=sessions,
+            base=base,
+            adopt=adopt,
+            proxies=True,
         ) as deployment,
         contact_removed(deployment) as removed_hosts,
     ):
@@ -141,7 +150,10 @@ async def apply(
         repairs = migrating and deployment.unfinished.was_applied(spec) and pending_steps(state)
         await begin_change(deployment, "apply (repair)" if repairs else "apply", state, first=promote)
         check_applicable(deployment, state)
+        check_proxy_removals(deployment)
         plan = whole_plan(state.desired, state.observed)
+        require_proxies_for(deployment, state, plan)
+        save_members = partial(members.save, deployment.local_state, proxies=deployment.proxies.in_file)
         # A host that was unreachable when it was removed still has its servers. Stop them if it answers now.
         with_old_servers = await removed_hosts.with_old_servers(state)
         not_cleaned_up = removed_hosts.names - (await removed_hosts.reachable()).keys()
@@ -167,7 +179,7 @@ async def apply(
                 if deployment.unfinished.upgraded or not deployment.unfinished.was_applied(spec):
                     async with deployment.locked("apply"):
                         await deployment.unfinished.record_applied(spec)
-                members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
+                save_members(state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)
                 return await _result(deployment, state, started, [], checks)
@@ -175,10 +187,10 @@ async def apply(
             show(plan_report(deployment, state))
             _check_removals(deployment, state)
         await _confirm_plan(deployment, state, plan, approve, emit)
-        members.save(deployment.local_state, state.identity, done=False)
+        save_members(state.identity, done=False)
         _fence_lost_hosts(deployment, state, emit)
         done, state, checks = await run_plan(deployment, approve, emit, command="apply")
-        members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
+        save_members(state.identity, done=True, unreachable=not_cleaned_up)
         if after and all(c.ok for c in checks):
             await after(deployment, state, emit)
         return await _result(deployment, state, started, done, checks)
@@ -330,6 +342,7 @@ async def _converge(
             deployment.fleet, state.desired, state.observed, approve, emit, passwords, move_state
         )
         plan = whole_plan(state.desired, state.observed)
+        require_proxies_for(deployment, state, plan)
         if last_stage == "open":
             await require_open_paths(deployment, state, plan)
         if command == "apply" and any(step.stage == "restart" for step in plan):

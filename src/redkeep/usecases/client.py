@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -62,11 +63,28 @@ async def client(
     reveal: bool = False,
     account: str = "",
     for_drill: bool = False,
+    direct: bool = False,
 ) -> ClientSettings:
-    """Returns the settings for the running deployment. Raises ``UsageError`` before the first ``apply``."""
+    """Returns the settings for the endpoint, or for the servers themselves if there is none or ``direct`` is true.
+
+    Raises ``UsageError`` before the first ``apply``.
+    """
     as_tester = for_drill and not spec.application.enabled  # the drill sets the password
     account = TESTER if as_tester else chosen_account(spec, account)
-    if not account and spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
+    urls = await url(
+        spec,
+        file,
+        approve=approve,
+        reveal=reveal,
+        account="" if as_tester else account,
+        user="watch" if as_tester else "app",
+    )
+    proxy = None if direct else urls.proxy
+    if (
+        not (account or proxy)
+        and spec.mode == "sentinel"
+        and (spec.auth, spec.sentinel_auth) == ("password", "none")
+    ):
         raise RefusedError(
             tr(
                 "the client settings would send the password to the Sentinels, which have none (sentinel_auth: none)"
@@ -76,14 +94,6 @@ async def client(
                 "once all applications send the password, set sentinel_auth: password, then run redkeep apply"
             ),
         )
-    urls = await url(
-        spec,
-        file,
-        approve=approve,
-        reveal=reveal,
-        account="" if as_tester else account,
-        user="watch" if as_tester else "app",
-    )
     details = ConnectionDetails(
         deployment=spec.name,
         mode=spec.mode,
@@ -96,4 +106,6 @@ async def client(
         account=account,
         database=urls.database,
     )
-    return ClientSettings(library, spec.mode, settings(library, details))
+    if proxy:
+        details = replace(details, mode="standalone", servers=(proxy,), sentinels=(), ca="", is_endpoint=True)
+    return ClientSettings(library, details.mode, settings(library, details))

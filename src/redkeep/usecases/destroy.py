@@ -19,7 +19,7 @@ from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
-from redkeep.model.topology import HostFacts, Unreachable
+from redkeep.model.topology import HostFacts, ProxyView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
@@ -31,6 +31,7 @@ from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
 from redkeep.run.steps.processes import stop_supervised
+from redkeep.run.steps.proxies import take_down_proxy
 from redkeep.run.steps.removal import remove_units_script, remove_user_script
 from redkeep.state.unfinished import MIGRATE
 
@@ -60,14 +61,17 @@ async def destroy(
 
     Raises ``RefusedError`` if a host has another deployment of this name, ``HostUnreachable`` if no host answers.
     """
-    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment:
         state = await begin_change(deployment, "destroy")
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
             deployment.require_all_hosts(state)
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
-        if not hosts:
+        views = state.observed.proxies
+        unreached |= {n: view.reason for n, view in views.items() if isinstance(view, Unreachable)}
+        proxies = [n for n, v in views.items() if isinstance(v, ProxyView) and v.owner == state.identity.id]
+        if not hosts and not proxies:
             which_hosts = tr("its reachable hosts") if unreached else tr("its hosts")
             emit(Note(tr("nothing of this deployment is on {which_hosts}", which_hosts=which_hosts)))
             return DestroyResult({}, unreached, {})
@@ -76,7 +80,7 @@ async def destroy(
         question = tr(
             "destroy {deployment} on {hosts}? its data is {outcome}",
             deployment=spec.name,
-            hosts=", ".join(hosts),
+            hosts=", ".join(dict.fromkeys([*hosts, *proxies])),
             outcome=outcome,
         )
         if unreached:
@@ -84,6 +88,8 @@ async def destroy(
         detail = tr("applications lose their connections at once")
         if migration := deployment.unfinished.requests.get(MIGRATE):
             detail += tr(", and the migration from {source} ends unfinished", source=migration["source"])
+        if deployment.old_server:
+            detail += tr(". The endpoint is removed too, although it leads to the old server")
         approval = Approval("ordinary", question, detail)
         await confirm(approve, approval, where=str(file), next=tr("run redkeep destroy again"))
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
@@ -93,6 +99,9 @@ async def destroy(
             await abandon_migration(deployment, state, approve, emit)
             if spec.backup:
                 await announce_destruction(deployment.fleet, hosts)
+            for name in proxies:
+                await take_down_proxy(deployment.fleet.proxies.hosts[name], deployment.proxies.layout(name))
+                emit(Note(tr("{name}: the proxy is removed", name=name)))
             await _disable_switchover(deployment, state, hosts)
             sessions, facts = deployment.fleet.hosts, state.observed.facts
             await asyncio.gather(*(take_down(deployment, sessions[h], facts[h], move_to) for h in hosts))

@@ -20,6 +20,7 @@ from redkeep.planning.accountrights import account_lines
 from redkeep.planning.applicationchanges import application_changes, new_seeds_note
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.datadisk import check_data_disks
+from redkeep.planning.endpoint import check_proxies, proxy_notes
 from redkeep.planning.health.backups import UNSCHEDULED
 from redkeep.planning.health.hosts import backup_setup_problem
 from redkeep.planning.hostfiles.acl import publishing_note
@@ -45,6 +46,7 @@ from redkeep.state.secrets.passwords import require_same_backup_key
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.secrets.secretsfile import CA
 from redkeep.state.unfinished import restarts_left, restore_command, unfinished_lines
+from redkeep.usecases.endpoint import front_lines, require_proxies_for
 from redkeep.usecases.engine import engine_risks, settle_engine
 from redkeep.usecases.preflight import run_preflight
 
@@ -120,7 +122,9 @@ class PlanReport(Value):
 async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = None) -> PlanReport:
     """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step."""
     async with (
-        open_deployment(spec, file, save_state=False, approve=approve, adopt=adopt) as deployment,
+        open_deployment(
+            spec, file, save_state=False, approve=approve, adopt=adopt, proxies=True
+        ) as deployment,
         contact_removed(deployment) as removed,
     ):
         if spec.backup:
@@ -133,6 +137,7 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
         check_passwordless(spec, state.addresses)
         check_firewall(state.desired, state.observed.hosts, state.addresses)
         report = plan_report(deployment, state, tuple(await removed.with_old_servers(state)))
+        require_proxies_for(deployment, state, report.plan)
         problems = [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
         problems += engine_risks(deployment, state, report.plan)
         return replace(report, problems=tuple(problems))
@@ -165,7 +170,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
         spec=spec,
         plan=steps,
         survives=failure_outcomes(with_network_zones(spec, observed.hosts), deployment.placement, roles),
-        firewall_rules=security_group_rules(spec, deployment.placement, state.addresses),
+        firewall_rules=security_group_rules(desired.spec, deployment.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if state.tls.on else 'off'}: {state.tls.why}",
         clear_text=state.tls.clear_text,
@@ -226,6 +231,8 @@ def _notes(
     yield from deployment.local_state.notes
     yield from user_notes(state.desired, observed)
     yield from unreachable_host_notes(state.desired, observed)
+    yield from proxy_notes(state.desired, observed)
+    yield from front_lines(deployment)
     if existing and not identities(observed.hosts) and not observed.adopted:
         yield tr("these servers run without Redkeep (redkeep release): redkeep apply manages them again")
     for host in hosts_with_old_servers:
@@ -292,6 +299,7 @@ def check_applicable(deployment: Deployment, state: State) -> None:
     check_identity(state.desired, state.observed, state.identity)
     check_data_disks(state.desired, state.observed)
     check_leaving_nodes(state.desired, state.observed)
+    check_proxies(state.desired, state.observed)
     instead = tr("add more shards") if state.desired.spec.mode == "cluster" else tr("undo the edit")
     check_keys_fit(
         memory_overflows(state.desired, state.observed), where=str(deployment.file), instead=instead

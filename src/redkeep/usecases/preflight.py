@@ -19,6 +19,7 @@ from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import HERE, Probe, wanted_probes
 from redkeep.planning.provision import is_started
 from redkeep.run.deployment import Deployment, State
+from redkeep.usecases.endpoint import proxy_findings
 from redkeep.usecases.engine import engine_findings, with_chosen_engine
 from redkeep.usecases.neededtools import tool_findings
 
@@ -32,12 +33,13 @@ _MAX_OTHER_ERRORS = 5
 
 async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
     """Returns the problems that affect the plan. Missing programs come first, because they can cause the others."""
-    tools, others, store = await asyncio.gather(
+    tools, others, store, proxies = await asyncio.gather(
         tool_findings(deployment, state, plan),
         _host_findings(deployment, state, plan),
         _unshared_store(deployment, state),
+        proxy_findings(deployment, state, plan),
     )
-    return [*tools, *others, *store]
+    return [*tools, *others, *store, *proxies]
 
 
 async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]:

@@ -14,6 +14,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
 from redkeep.planning.desired import DesiredHost, DesiredNode
+from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.hostfiles.unixsocket import with_socket
 from redkeep.planning.planner import plan as plan_apply
@@ -32,7 +33,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
 
     Raises ``RefusedError`` if the deployment differs from its file.
     """
-    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment:
         if not deployment.systemd:
             hint = tr("redkeep destroy stops the servers, and keeps their data")
             raise RefusedError(tr("these servers are not systemd services"), where=str(file), next=hint)
@@ -64,7 +65,9 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
                 *(_install_plain_units(deployment, h, state.desired.on(h.name)) for h in hosts)
             )
             await asyncio.gather(*(_remove_redkeep_files(deployment, host) for host in hosts))
-        return tuple(dict.fromkeys(n.paths.unit for n in state.desired.nodes))
+        # The proxies use no script of Redkeep, so they stay as they are.
+        proxies = [proxy.layout.unit for proxy, _ in reachable_proxies(state.desired, state.observed)]
+        return tuple(dict.fromkeys([*(n.paths.unit for n in state.desired.nodes), *proxies]))
 
 
 def _was_interrupted(state: State) -> bool:

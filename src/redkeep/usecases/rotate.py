@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +16,9 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
+from redkeep.model.plan import Plan
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ROLES, account_role, is_application_role
+from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ENDPOINT, ROLES, account_role, is_application_role
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
@@ -34,8 +36,10 @@ from redkeep.state.secrets.rotation import (
 from redkeep.state.secrets.secretsfile import CA, DONE, END, USE, make_password
 from redkeep.usecases.accounts import check_account
 from redkeep.usecases.apply import run_plan
+from redkeep.usecases.endpoint import require_proxies_for
 
 ALL = "all"
+_PROXIES_RELOAD = tr("But the proxies of the endpoint get new credentials, and close their connections.")
 _VALID_ARGUMENTS = (*ROLES, CA, ALL)
 
 
@@ -82,7 +86,9 @@ async def rotate(
     file, or if an old value from an earlier rotation is still valid.
     """
     started = time.monotonic()
-    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
+    if spec.endpoint:  # the proxies' password is derived from that of gate
+        wanted = ["gate" if role == ENDPOINT else role for role in wanted]
+    async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         deployment.require_created()
         state = await begin_change(deployment, "rotate")
         unfinished = rotating_roles(deployment.secrets_file)
@@ -124,6 +130,9 @@ async def rotate(
                         )
                     )
                 )
+        require_proxies_for(deployment, state, Plan())
+        if spec.endpoint and {"gate", CA} & set(roles):
+            approval = replace(approval, detail=f"{approval.detail}\n{_PROXIES_RELOAD}".strip())
         await confirm(approve, approval, next=tr("run the command again"))
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)

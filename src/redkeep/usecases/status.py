@@ -13,6 +13,7 @@ from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.endpoint import unreachable_proxy_notes
 from redkeep.planning.identity import check_owner
 from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.reshard import primary_of_node
@@ -27,6 +28,7 @@ from redkeep.run.removedhosts import contact_removed
 from redkeep.state.lock import lock_holder
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.unfinished import migration_status, unfinished_lines
+from redkeep.usecases.endpoint import ProxyStatus, front_lines, proxy_statuses
 
 
 class NodeStatus(Value):
@@ -90,6 +92,7 @@ class Status(Value):
     health: Health | None = None
     #: the records which say that writes may be missing; they do not change ``state``
     kept: tuple[KeptCopy, ...] = ()
+    proxies: tuple[ProxyStatus, ...] = ()
 
 
 async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
@@ -99,7 +102,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
     Raises ``HostUnreachable`` if no host answers.
     """
     async with (
-        open_deployment(spec, file, save_state=False, approve=approve) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment,
         contact_removed(deployment) as removed,
     ):
         if not deployment.fleet.reachable_hosts:
@@ -130,6 +133,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         advice += [
             line for line in unfinished_lines(deployment.unfinished, observed) if line not in health.texts
         ]
+        advice += [*front_lines(deployment), *unreachable_proxy_notes(desired, observed, removed_only=True)]
         advice += await first_step_lines(deployment, state)
         advice += await restore_lines(deployment, state)
         if health.state == "ok":
@@ -148,6 +152,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
             assessment.backup,
             health,
             possible_losses(observed.kept),
+            proxy_statuses(deployment, state),
         )
 
 

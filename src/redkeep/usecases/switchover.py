@@ -26,6 +26,7 @@ from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.endpoint import require_known_to_proxies
 from redkeep.planning.switchover import (
     PrimaryChange,
     check_roles_known,
@@ -109,7 +110,7 @@ async def switchover(
 
     Raises ``UsageError`` for an unknown name, and ``RefusedError`` if a switchover is not safe or not confirmed.
     """
-    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         state = await deployment.observe(engine=True)
         await begin_change(deployment, "switchover", state)
         _require_primary(deployment, state)
@@ -119,6 +120,7 @@ async def switchover(
                 async with deployment.locked("switchover"):
                     await deployment.unfinished.put_switchover(())
             return SwitchoverResult((), _no_change_reason(request))
+        require_known_to_proxies(state.desired, state.observed, [change.replica for change in changes])
         # the user has already confirmed the switchovers of an interrupted run
         if {c.shard for c in changes} - {c.shard for c in unfinished}:
             await _confirm(state.desired, request, changes, approve, emit)

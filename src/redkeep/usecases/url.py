@@ -9,6 +9,7 @@ from typing import Any, Literal
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
+from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
@@ -54,10 +55,22 @@ class Urls(Value):
     #: whether ``user`` is an account of the deployment file, and the only database that it can use
     is_account: bool = False
     database: int = 0
+    #: the address of the proxies, and their hosts; ``None`` and empty without ``endpoint``
+    proxy: Address | None = None
+    proxy_hosts: tuple[str, ...] = ()
 
     @property
     def tls(self) -> bool:
         return bool(self.ca)
+
+    @property
+    def proxy_url(self) -> str:
+        password = self.password if self.revealed or self.password is None else "PASSWORD"
+        return (
+            redis_url(self.proxy, user=self.user, password=password, database=self.database)
+            if self.proxy
+            else ""
+        )
 
     def urls(self, role: str = "") -> list[str]:
         """Returns the URLs of the servers with this role, or of all servers if ``role`` is empty."""
@@ -77,6 +90,7 @@ class Urls(Value):
             "mode": self.mode,
             "sentinels": list(map(str, self.sentinels)),
             **self.as_dict("primary_name", "tls", "ca"),
+            **({"endpoint": {"url": self.proxy_url, "hosts": self.proxy_hosts}} if self.proxy else {}),
         }
 
 
@@ -110,6 +124,17 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     servers = _servers(nodes, state)
     password = None if deployment.secrets.app is None else "PASSWORD"
     lines = []
+    if spec.endpoint:
+        hosts = listed(host.name for host in spec.endpoint.hosts)
+        lines.append(
+            tr(
+                "on {hosts}, without TLS: {url}",
+                hosts=hosts,
+                url=redis_url(
+                    spec.endpoint.address, user=APP if spec.application.enabled else "NAME", password=password
+                ),
+            )
+        )
     if spec.mode == "sentinel":
         lines.append(
             tr(
@@ -154,6 +179,7 @@ async def url(
         nodes = [e for e in endpoints(deployment, state) if e.address.host]
         secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
         passwords = {"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}
+        endpoint = spec.endpoint if deployment.proxies.recorded else None
         return Urls(
             user=account or ACL_USERS[user],
             password=account_password(deployment, account) if account else passwords[user],
@@ -166,6 +192,8 @@ async def url(
             ca=str(deployment.local_state.ca_file) if state.tls.on else "",
             is_account=bool(account),
             database=(account and spec.accounts[account].database) or 0,
+            proxy=endpoint.address if endpoint else None,
+            proxy_hosts=tuple(host.name for host in endpoint.hosts) if endpoint else (),
         )
 
 

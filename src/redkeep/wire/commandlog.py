@@ -108,9 +108,12 @@ def is_own(connection: Connection) -> bool:
     """Whether Redkeep made this connection. A MONITOR in ``redkeep cli`` is the user's."""
     if connection.get("name", "").startswith(OWN_NAME):
         return True
-    own_user = connection.get("user") in ("redkeep", "gate", "watch") and "O" not in connection.get(
-        "flags", ""
-    )
+    own_user = connection.get("user") in (
+        "redkeep",
+        "gate",
+        "watch",
+        "endpoint",
+    ) and "O" not in connection.get("flags", "")
     # The second test finds the connection that asks, if the server did not let it take a name.
     return own_user or (connection.get("cmd") in ("client", "client|list") and connection.get("idle") == "0")
 

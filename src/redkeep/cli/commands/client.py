@@ -26,6 +26,9 @@ def client(
         "--reveal",
         help="Write the password into the settings. Without it, the settings use the environment variable REDIS_PASSWORD.",
     ),
+    direct: bool = typer.Option(
+        False, "--direct", help="Connect to the servers themselves, although the file has an endpoint."
+    ),
     stack: str = typer.Option("", "--stack", hidden=True, help="NAME --stack 2.1 is the same as NAME-2.1."),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -48,7 +51,9 @@ def client(
     library = find(f"{name.strip()}-{stack.strip()}" if stack else name)
     spec = load_spec(file)
     settings = run(
-        lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal, account=account)
+        lambda approve, emit: use_case(
+            spec, file, library, approve=approve, reveal=reveal, account=account, direct=direct
+        )
     )
     document = settings.as_json()
     if stack:  # the version is reported in the form in which it was requested

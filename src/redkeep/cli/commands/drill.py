@@ -214,6 +214,16 @@ def _run_lines(run: DrillRun) -> list[str]:
             reordered=run.reordered,
         ),
     ]
+    lines += [
+        tr(
+            "  through the proxy on {host}: no writes for {outage:,.0f} ms; {lost:,} lost; {errors:,} errors",
+            host=p.shard,
+            outage=p.window_ms,
+            lost=p.lost,
+            errors=p.errors,
+        )
+        for p in run.proxies
+    ]
     if run.client:
         lines += _client_lines(run.client)
     lines += [

@@ -167,6 +167,12 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     match result.phase:
         case "cancelled":
             text = tr("The migration was cancelled. Applications keep using {source}.", source=result.source)
+            if result.endpoint:
+                text += tr(
+                    "\nThe endpoint {endpoint} still leads there. To lead it to the deployment,",
+                    endpoint=result.endpoint,
+                )
+                text += tr("\nrun this again: redkeep migrate --cancel{into_option}", into_option=into_option)
             if needs_apply:
                 text += tr(
                     "\nTo use the new deployment for something else, run redkeep apply{file_option}",
@@ -201,7 +207,9 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     lines = [
         tr("The new deployment is the primary.{pause}", pause=pause),
         *unblocked,
-        tr(
+        tr("Applications that use the endpoint {endpoint} need no restart.", endpoint=result.endpoint)
+        if result.endpoint
+        else tr(
             "Restart your applications with the new address: redkeep url --reveal{file_option}",
             file_option=file_option,
         ),
@@ -328,6 +336,14 @@ def _before_cutover_text(result: MigrationResult, into_option: str, *, cluster: 
             "All {keys:,} keys are copied and equal. New writes are replicated within {behind} ms.",
             keys=result.keys,
             behind=behind,
+        )
+    if result.endpoint:
+        return tr(
+            "{summary}\nThe endpoint {endpoint} leads to the old server. Point your applications at it.\n"
+            "Then cut over, without a restart:  redkeep migrate --cut-over{into_option}",
+            summary=summary,
+            endpoint=result.endpoint,
+            into_option=into_option,
         )
     return tr(
         "{summary}\nPrepare your applications:  redkeep url --reveal{file_option}\n"

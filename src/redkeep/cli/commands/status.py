@@ -77,6 +77,12 @@ def _text(result: Status) -> str:
     if not any(columns["slots"]):
         del columns["slots"]
     parts.append(table([list(columns), *zip(*columns.values(), strict=True)]))
+    if result.proxies:
+        rows = [
+            [p.host, p.address, tr("leads to {primary}", primary=p.primary) if p.primary else p.state]
+            for p in result.proxies
+        ]
+        parts.append(table([[tr("proxy on"), tr("address"), tr("state")], *rows]))
     if (backup := result.backup) and backup.snapshot:
         text = tr("Backup: verified, {age} old", age=duration(time.time() - backup.snapshot))
         if backup.writes:

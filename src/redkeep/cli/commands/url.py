@@ -47,6 +47,9 @@ def _text(result: Urls) -> str:
 
     lines = []
     option = f" --account {result.user}" if result.is_account else ""
+    if result.proxy:
+        lines += [tr("Endpoint, on {hosts}", hosts=", ".join(result.proxy_hosts)), f"  {result.proxy_url}"]
+        lines.append(tr("  It follows the primary, and needs no TLS. Reconnect after an error."))
     for role, title in (
         ("primary", tr("Primary")),
         ("replica", tr("Replicas")),

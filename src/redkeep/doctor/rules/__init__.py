@@ -78,6 +78,7 @@ for _module in iter_modules(__path__):  # importing a module registers its rules
 _RULES_DURING_MIGRATION = (
     *("deployment-degraded", "signs-of-intrusion", "start-failed", "oom-killed", "memory-full"),
     *("persistence-failing", "certificate-expiring", "disk-low", "maxclients-reached", "resync-loop"),
+    *("endpoint-down", "endpoint-outdated"),
 )
 
 

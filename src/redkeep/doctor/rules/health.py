@@ -8,7 +8,7 @@ from redkeep.doctor.registry import FindingDraft, Fix
 from redkeep.messages import tr, tr_in
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding
-from redkeep.model.health import APPLY, CHECK, Topic
+from redkeep.model.health import APPLY, CHECK, PROXIES_CURRENT, PROXIES_WORK, Topic
 from redkeep.planning.health.nodes import FOR_THE_FIX
 
 DEGRADED = "deployment-degraded"
@@ -63,6 +63,8 @@ def unexplained(
     ``shown`` are those that the deployment file does not suppress. Only they can explain why writes fail.
     """
     for problem in checkup.health.problems if checkup.health else ():
+        if problem.name in (PROXIES_WORK, PROXIES_CURRENT):
+            continue  # endpoint.py reports these
         rules = _RULES.get(problem.topic) or _RULES_BY_CONDITION.get(problem.name, set())
         serious = problem.topic in ("writes", "failover") or problem.name == "no restore is half done"
         enough = ("error",) if serious else ("error", "warning")

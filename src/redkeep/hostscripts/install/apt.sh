@@ -12,7 +12,7 @@ new_policy() {
     cat >"$policy.new" <<END
 #!/bin/sh
 # Redkeep installs a server package: the package must not start its service. This file is temporary.
-case \$1 in redis-server*|redis-sentinel*|valkey-server*|valkey-sentinel*) exit 101 ;; esac
+case \$1 in redis-server*|redis-sentinel*|valkey-server*|valkey-sentinel*|haproxy|haproxy.service) exit 101 ;; esac
 [ ! -x $STATE/original ] || exec $STATE/original "\$@"
 exit 0
 END

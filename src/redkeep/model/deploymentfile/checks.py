@@ -8,7 +8,7 @@ from itertools import combinations
 from math import ceil
 
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
+from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec, merge_cidrs
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.topology import BUS_OFFSET
@@ -24,6 +24,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
     if spec.hosts:
         yield from _host_problems(spec)
         yield from _port_problems(spec)
+        yield from _endpoint_problems(spec)
     yield from _access_problems(spec)
     yield from _account_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
@@ -214,6 +215,54 @@ def _port_problems(spec: Spec) -> Iterator[Problem]:
             )
 
 
+def _endpoint_problems(spec: Spec) -> Iterator[Problem]:
+    if (endpoint := spec.endpoint) is None:
+        return
+    if spec.mode == "cluster":
+        yield Problem(
+            ("endpoint",),
+            tr(
+                "a cluster cannot have an endpoint: the only maintained proxy for it breaks Pub/Sub and blocking commands"
+            ),
+            tr("use a client library for Clusters (redkeep client), or write `mode: sentinel`"),
+        )
+        return
+    if not endpoint.hosts:
+        yield Problem(
+            ("endpoint", "hosts"),
+            "no hosts",
+            tr("list the applications' hosts, or remove the key `endpoint`"),
+        )
+    per_host = {spec.port: spec.nodes_total, spec.sentinel_port if spec.sentinels else 0: spec.sentinels}
+    is_node_port = any(
+        0 <= endpoint.port - first < ceil(n / len(spec.hosts)) for first, n in per_host.items()
+    )
+    for index, host in enumerate(endpoint.hosts):
+        path: KeyPath = ("endpoint", "hosts", index)
+        same = next((h for h in spec.hosts if h.name == host.name), None)
+        login = same.ssh if same else host.ssh or host.name
+        if any(earlier.name == host.name for earlier in endpoint.hosts[:index]):
+            yield Problem(
+                path, tr("{host} is listed twice", host=host.name), tr("give each host a different name")
+            )
+        elif same and host.ssh not in (None, same.ssh):
+            hint = tr("choose another name; if it is the same machine, write only the name here")
+            yield Problem(path, tr("{host} has another login under `hosts`", host=host.name), hint)
+        elif is_node_port and any(h.ssh == login for h in spec.hosts):
+            hint = tr("write another `port` under `endpoint`, such as 6400")
+            yield Problem(
+                path,
+                tr("a node of the deployment uses port {port} on {host}", port=endpoint.port, host=host.name),
+                hint,
+            )
+        elif spec.is_local and login != LOCAL and not (spec.hosts[0].private or spec.hosts[0].public):
+            what = tr(
+                "{host} cannot reach the servers, which listen only at 127.0.0.1 of this machine",
+                host=host.name,
+            )
+            yield Problem(path, what, tr("write hosts: [local] under `endpoint`"))
+
+
 def _format_ports(ports: range) -> str:
     return f"{ports.start}" if len(ports) == 1 else f"{ports.start}-{ports.stop - 1}"
 
@@ -254,7 +303,8 @@ def _access_problems(spec: Spec) -> Iterator[Problem]:
             tr("`auth: none` is refused if the file sets `clients: public`"),
             tr("write auth: password, or clients: private"),
         )
-    if not spec.allow_from or any(network.endswith("/0") for network in merge_cidrs(spec.allow_from)):
+    is_limited = spec.allow_from or spec.endpoint
+    if not is_limited or any(network.endswith("/0") for network in merge_cidrs(spec.allow_from)):
         what = tr("`auth: none` accepts every client unless `allow_from` limits the addresses")
         yield Problem(
             ("auth",),

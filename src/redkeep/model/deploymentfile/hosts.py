@@ -129,6 +129,7 @@ Name = Annotated[
 ]
 Text = Annotated[StrictStr, BeforeValidator(_number_to_text)]
 DataDirPath = Annotated[StrictStr, AfterValidator(_data_dir)]
+SshTarget = Annotated[StrictStr, AfterValidator(_ssh_target)]
 IpAddress = Annotated[StrictStr, AfterValidator(_ip_address)]
 Zone = Annotated[
     Text,
@@ -150,7 +151,7 @@ class HostSpec(SpecModel):
     """A machine that runs servers. Write ``local`` for this machine."""
 
     name: Name = Field(description="Name of the host in plans, logs and other keys of this file.")
-    ssh: Annotated[StrictStr, AfterValidator(_ssh_target)] = Field(
+    ssh: SshTarget = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )

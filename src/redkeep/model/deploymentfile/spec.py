@@ -13,6 +13,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictI
 from redkeep.model.deploymentfile import managedsettings, sections
 from redkeep.model.deploymentfile.accounts import AccountName, AccountSection
 from redkeep.model.deploymentfile.application import Application
+from redkeep.model.deploymentfile.endpoint import EndpointSpec
 from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine
@@ -105,7 +106,7 @@ class Spec(SpecModel):
     auth: Literal["password", "none"] = Field(
         default="password",
         description="none: for applications that cannot send a password. Allowed only if the file sets "
-        "`clients: private` and `allow_from`.",
+        "`clients: private`, and `allow_from` or `endpoint`.",
     )
     sentinel_auth: Literal["password", "none"] = Field(
         default="password",
@@ -168,6 +169,10 @@ class Spec(SpecModel):
     ] = Field(
         default={},
         description="Additional server settings, as in redis.conf, except those that Redkeep manages.",
+    )
+    endpoint: EndpointSpec | None = Field(
+        default=None,
+        description="One address that survives failovers, at 127.0.0.1 of each application host. Not for a cluster.",
     )
     hosts: tuple[HostSpec, ...] = Field(description="The machines, or `local` for this machine.")
 

@@ -8,6 +8,7 @@
     sentinel      what a Sentinel sends to a server             what Sentinels send to each other
     gate          the start gate's commands                     the start gate's commands
     watch         what redkeep watch and an exporter send       -
+    endpoint      the role, for the proxies                     the primary's address, for the proxies
 
 The start gate is the script that delays an unsafe start (gate.py). The commands of the application are listed in
 model/deploymentfile/application.py. accountacl.py adds a user for each account of the deployment file.
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 
 APP, ADMIN, REPLICATION, SENTINEL, GATE = "default", "redkeep", "replication", "sentinel", "gate"
 WATCH = "watch"
+#: Exists only if the deployment file has the key ``endpoint`` (haproxy.py).
+ENDPOINT = "endpoint"
 #: Exists only during a restore, and never in an aclfile (backup/restoreguest.py).
 GUEST = "redkeep-restore"
 #: The account with which Redkeep tests what applications see while ``APP`` is switched off.
@@ -239,6 +242,16 @@ def sentinel_users(
     )
 
 
+def endpoint_rule(*, sentinel: bool) -> str:
+    return "+sentinel|get-master-addr-by-name" if sentinel else "+role"
+
+
+def is_endpoint_user(line: str) -> bool:
+    """Whether a line of ACL LIST is the proxies' user, and not one of that name that the operator has made."""
+    granted = {word for word in line.split() if word.startswith(("+", "~", "%"))}
+    return line.split()[1] == ENDPOINT and granted in ({endpoint_rule(sentinel=s)} for s in (True, False))
+
+
 def aclfile(lines: Iterable[str]) -> str:
     """Returns the text of an aclfile. The format does not allow comments."""
     return "".join(line + "\n" for line in lines)
@@ -359,6 +372,7 @@ def unmanaged_users(
     older servers print the rules in a different order after each start.
     """
     saved_lines = {_canonical(line): line for line in saved}
+    listed = [line for line in listed if not is_endpoint_user(line)]
     managed = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH, GUEST}
     managed |= {line.split()[1] for line in wanted}
     others = (line for line in listed if line.split()[1] not in managed and not is_account(line))

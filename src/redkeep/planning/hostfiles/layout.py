@@ -171,3 +171,28 @@ class Layout(Value):
     def node(self, port: int, *, sentinel: bool) -> NodePaths:
         folder = f"sentinel-{port}" if sentinel else str(port)
         return NodePaths(f"{self.base}/{folder}", f"redkeep-{self.name}-{folder}.service", sentinel)
+
+
+class ProxyLayout(Value):
+    """The files of the proxy on an application host. They are outside BASE, because that host need not have nodes."""
+
+    folder: str
+    name: str
+    #: the user that runs the proxy; empty without systemd, where that is the current user
+    user: str
+
+    config = _Path("{folder}/haproxy.cfg")
+    ca = _Path("{folder}/ca.crt")
+    old_ca = _Path("{folder}/old-ca.crt")
+    old_certificate = _Path("{folder}/old-client.pem")
+    unit = _Path("redkeep-{name}-endpoint.service")
+    unit_file = _Path("/etc/systemd/system/redkeep-{name}-endpoint.service")
+
+    @classmethod
+    def of(cls, name: str, parent: str, *, systemd: bool) -> ProxyLayout:
+        # No deployment has an underscore in its name, so no deployment's servers have this user.
+        return cls(f"{parent}-endpoint/{name}", name, service_user(f"{name}_proxy") if systemd else "")
+
+    @property
+    def files(self) -> tuple[str, ...]:
+        return self.config, self.ca, self.old_ca, self.old_certificate, self.unit_file

@@ -1,0 +1,74 @@
+"""Updates the proxies of ``endpoint:`` during a migration, when ``apply`` is refused. ``front.py`` says what for."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from redkeep.errors import HostUnreachable
+from redkeep.messages import tr
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Approve, confirm, question
+from redkeep.model.proxy import FRONT
+from redkeep.model.topology import Address, Unreachable
+from redkeep.planning.endpoint import reachable_proxies, update_reason
+from redkeep.run.deployment import Deployment
+from redkeep.run.door import begin_change
+from redkeep.run.opening import open_deployment
+from redkeep.run.steps.proxies import update_proxy
+from redkeep.state.unfinished import MIGRATE
+from redkeep.tasks import raise_first_error
+
+
+def require_reachable_proxies(deployment: Deployment) -> None:
+    for name in deployment.proxies.in_file.keys() & deployment.proxies.recorded.keys():
+        if isinstance(view := deployment.proxies.views[name], Unreachable):
+            raise HostUnreachable(
+                tr("the proxy on {name} must be updated, but its host cannot be reached", name=name),
+                where=view.reason,
+                next=tr("make the host reachable, or take it out of `endpoint`; then repeat the command"),
+            )
+
+
+async def update_proxies(deployment: Deployment) -> bool:
+    """Gives the reachable proxies the configuration for the stored phase. Returns whether any needed that."""
+    if not deployment.proxies.recorded:
+        return False
+    state = await deployment.observe_proxies()
+    updates = [
+        update_proxy(deployment.fleet.proxies.hosts[proxy.host], proxy, view)
+        for proxy, view in reachable_proxies(state.desired, state.observed)
+        if view.program and view.port and update_reason(proxy, view)
+    ]
+    raise_first_error(await asyncio.gather(*updates, return_exceptions=True))
+    return bool(updates)
+
+
+async def leave_old_server(deployment: Deployment) -> None:
+    if FRONT in deployment.unfinished.requests:
+        await deployment.unfinished.put(FRONT, None)
+        await update_proxies(deployment)
+
+
+async def cancel_front(spec: Spec, file: Path, approve: Approve) -> str:
+    """For --cancel without a migration: leads the proxies to the deployment. Returns the server that they leave, if any."""
+    async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
+        old = deployment.old_server
+        if old is None or MIGRATE in deployment.unfinished.requests:
+            return ""
+        await begin_change(deployment, "migrate")
+        require_reachable_proxies(deployment)
+        address = Address(old.host, old.port)
+        change = tr("those that use the endpoint no longer see the keys of {address}", address=address)
+        approval = question(
+            tr(
+                "lead the endpoint to {deployment} instead of {address}?",
+                deployment=spec.name,
+                address=address,
+            ),
+            applications=[change],
+        )
+        await confirm(approve, approval, next=tr("run the command again"))
+        async with deployment.locked("migrate"):
+            await leave_old_server(deployment)
+        return str(address)

@@ -1,0 +1,297 @@
+"""Plans the proxies of ``endpoint:``. ``hostfiles/haproxy.py`` has their files, and says how they find the primary."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+
+from redkeep.errors import HostUnreachable, RefusedError
+from redkeep.messages import tr
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.files import RemoteFile
+from redkeep.model.finding import listed
+from redkeep.model.plan import Plan, Step
+from redkeep.model.proxy import OLDEST_HAPROXY, OldServer, ProxyRecord
+from redkeep.model.topology import HostFacts, Observed, ProxyView, Unreachable
+from redkeep.planning.desired import Desired, DesiredProxy
+from redkeep.planning.hostfiles.acl import Secrets, is_endpoint_user
+from redkeep.planning.hostfiles.haproxy import STATE_ADDRESS, ProxyConfig, proxy_password, proxy_unit
+from redkeep.planning.hostfiles.layout import ProxyLayout
+from redkeep.planning.provision import changed_files
+
+#: Where the distributions install it.
+_PACKAGED_PROGRAM = "/usr/sbin/haproxy"
+#: A listener at one of these addresses keeps the proxy from using the same port.
+_CONFLICTING = ("127.0.0.1", STATE_ADDRESS, "0.0.0.0", "::", "*", "::ffff:127.0.0.1")
+
+
+def allowing_proxies(spec: Spec, records: Mapping[str, ProxyRecord]) -> Spec:
+    """Adds the proxies' hosts to ``allow_from``. With ``auth: none`` and no ``allow_from``, only they are let in."""
+    if not (spec.endpoint and (spec.allow_from or spec.auth == "none")):
+        return spec
+    addresses = [
+        a for host in spec.endpoint.hosts if host.name in records for a in records[host.name].addresses
+    ]
+    allowed = tuple(dict.fromkeys((*spec.allow_from, *addresses))) or ("127.0.0.1",)
+    return spec.model_copy(update={"allow_from": allowed})
+
+
+def with_proxies(
+    desired: Desired,
+    observed: Observed,
+    layouts: Mapping[str, ProxyLayout],
+    deployment_id: str,
+    secrets: Secrets,
+    old: OldServer | None,
+) -> Desired:
+    """Adds the proxy of each observed application host."""
+    proxies = {name: DesiredProxy(name, layout) for name, layout in layouts.items()}
+    if proxies and (endpoint := desired.spec.endpoint):
+        ca = next((f.content for h in desired.hosts.values() for f in h.files if f.path == h.layout.ca), b"")
+        password = proxy_password(secrets.gate)
+        config = ProxyConfig(desired.spec, deployment_id, endpoint.port, desired.all_nodes, password, ca, old)
+        for name in (host.name for host in endpoint.hosts):
+            layout, view = layouts[name], observed.proxies[name]
+            version, files = config.files(layout)
+            if layout.user:
+                program = (isinstance(view, ProxyView) and view.program) or _PACKAGED_PROGRAM
+                files.append(RemoteFile(layout.unit_file, proxy_unit(layout, program).encode(), 0o644))
+            proxies[name] = DesiredProxy(name, layout, tuple(files), version)
+    return replace(desired, proxies=tuple(proxies.values()), deployment_id=deployment_id)
+
+
+def reachable_proxies(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredProxy, ProxyView]]:
+    """Yields the proxies of the deployment file whose hosts answer."""
+    for proxy in desired.proxies:
+        if proxy.files and isinstance(view := observed.proxies[proxy.host], ProxyView):
+            yield proxy, view
+
+
+def proxies_to_remove(desired: Desired, observed: Observed) -> list[DesiredProxy]:
+    """Skips a machine that is still in the deployment file under another name."""
+    in_use = {_machine(view.facts) for _, view in reachable_proxies(desired, observed)}
+    return [
+        proxy
+        for proxy in desired.proxies
+        if not proxy.files
+        and isinstance(view := observed.proxies[proxy.host], ProxyView)
+        and view.owner == desired.deployment_id
+        and _machine(view.facts) not in in_use
+    ]
+
+
+def _machine(facts: HostFacts) -> tuple[str, frozenset[str]]:
+    return facts.boot_id, frozenset(facts.addresses)
+
+
+def proxy_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """A running proxy learns of new nodes before they start, so that a failover to one of them never surprises it.
+
+    It has to wait if the new majority of Sentinels does not run yet. Even then, it is updated before any switchover.
+    """
+    for proxy in proxies_to_remove(desired, observed):
+        yield Step(
+            "haproxy", "remove-proxy", proxy.host, why=tr("the host is no longer listed under `endpoint`")
+        )
+    for node in () if desired.spec.endpoint else desired.nodes:
+        if node.name in observed.views and any(map(is_endpoint_user, observed.views[node.name].acl)):
+            yield node.step("settings", "delete-proxy-user", tr("the deployment has no endpoint any more"))
+    has_majority = len(desired.sentinel_entries(observed.nodes)) >= desired.spec.quorum
+    for proxy, view in reachable_proxies(desired, observed):
+        if not view.program:
+            yield Step("haproxy", "install-haproxy", proxy.host, why=tr("HAProxy is not installed"))
+        if why := update_reason(proxy, view):
+            yield Step(
+                "proxies" if view.running and has_majority else "endpoint", "set-proxy", proxy.host, why=why
+            )
+
+
+def update_reason(proxy: DesiredProxy, view: ProxyView) -> str:
+    """Empty if the proxy runs with its files, and would do so after a reboot."""
+    if not view.port:
+        return tr("the proxy is new")
+    if not view.running:
+        return tr("the proxy is not running")
+    if view.report is None:
+        return tr("the proxy does not answer")
+    if view.report.version != proxy.version:
+        return tr("the proxy gets new addresses or credentials, and closes its connections once")
+    if changed_files(proxy.files, view.facts):
+        return tr("the proxy's files were changed")
+    if proxy.layout.user and proxy.layout.unit not in view.facts.enabled_units:
+        return tr("the proxy would not start after a reboot")
+    return ""
+
+
+def check_proxies(desired: Desired, observed: Observed) -> None:
+    """Raises ``RefusedError`` if an application host cannot run its proxy."""
+    endpoint = desired.spec.endpoint
+    for proxy, view in reachable_proxies(desired, observed):
+        assert endpoint is not None
+        facts, where = view.facts, f"endpoint: {proxy.host} ({view.facts.system} {view.facts.system_version})"
+        if proxy.layout.user and not facts.systemd:
+            raise RefusedError(
+                tr("systemd does not run on this host (or the login is not root there)"),
+                where=where,
+                next=tr(
+                    "use a host with systemd, and a login that is root or can use sudo without a password"
+                ),
+            )
+        if view.program and view.version < OLDEST_HAPROXY:
+            raise too_old(".".join(map(str, view.version)), where)
+        if view.owner not in ("", desired.deployment_id):
+            raise RefusedError(
+                tr(
+                    "another deployment with the name {deployment} has its proxy on this host",
+                    deployment=desired.spec.name,
+                ),
+                where=f"{proxy.host}: {proxy.layout.folder}",
+                next=tr(
+                    "choose another name in the file. If that deployment no longer exists, run on that host: "
+                    "systemctl disable --now {unit}; rm -r {folder}",
+                    unit=proxy.layout.unit,
+                    folder=proxy.layout.folder,
+                ),
+            )
+        own_port = view.running and view.port == endpoint.port
+        if not own_port and any(
+            s.port == endpoint.port and s.address in _CONFLICTING for s in facts.listeners
+        ):
+            raise RefusedError(
+                tr("the endpoint's port {port} is taken by another program on this host", port=endpoint.port),
+                where=where,
+                next=tr(
+                    "write another `port` under `endpoint`, or stop that program. To see it on the host: "
+                    "ss -ltnp sport = :{port}",
+                    port=endpoint.port,
+                ),
+            )
+
+
+def too_old(version: str, where: str) -> RefusedError:
+    return RefusedError(
+        tr("the endpoint needs HAProxy 2.4 or later, but this host's version is {version}", version=version),
+        where=where,
+        next=tr(
+            "install a newer HAProxy as /usr/local/sbin/haproxy, or use Debian 12, Ubuntu 22.04, RHEL 9 or a later "
+            "system; nothing was changed"
+        ),
+    )
+
+
+def require_proxies(
+    desired: Desired, observed: Observed, plan: Plan, recorded: Collection[str], *, rotating: bool
+) -> None:
+    """Raises ``HostUnreachable`` if a proxy that cannot be reached would stop working after the plan.
+
+    Repairs and other changes do not wait for an application host. ``recorded`` are the hosts that have a proxy
+    already. ``rotating`` means that the proxies' password or CA changes.
+    """
+    moves_primary = bool(desired.leaving) and any(step.action == "switchover" for step in plan)
+    adds_nodes = any(
+        node.paths.name not in facts.started_folders
+        for node in desired.nodes
+        if (facts := observed.facts.get(node.host))
+    )
+    missing = {
+        proxy.host: view.reason
+        for proxy in desired.proxies
+        if proxy.files and proxy.host not in desired.lost_hosts
+        if isinstance(view := observed.proxies[proxy.host], Unreachable)
+        if moves_primary or adds_nodes or rotating or proxy.host not in recorded
+    }
+    if missing:
+        options = " ".join(f"--lost {host}" for host in missing)
+        raise HostUnreachable(
+            tr(
+                "this change must update the proxy on {hosts}, which cannot be reached", hosts=listed(missing)
+            ),
+            where="; ".join(f"{host}: {reason}" for host, reason in missing.items()),
+            next=tr(
+                "make the host reachable, or take it out of `endpoint` and run redkeep apply. To go on and update it "
+                "with a later apply, although its applications might fail until then: redkeep apply {options}",
+                options=options,
+            ),
+        )
+
+
+def require_known_to_proxies(desired: Desired, observed: Observed, servers: Collection[str]) -> None:
+    """Raises ``RefusedError`` if a running proxy could not follow the primary to one of these servers."""
+    for proxy, view in reachable_proxies(desired, observed):
+        if view.report and (unknown := [name for name in servers if name not in view.report.answers]):
+            raise RefusedError(
+                tr(
+                    "the proxy on {host} does not have the address of {node}",
+                    host=proxy.host,
+                    node=unknown[0],
+                ),
+                where=f"endpoint: {proxy.host}",
+                next=tr("redkeep apply, then run the command again"),
+            )
+
+
+def proxy_changes(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields the changes that applications must adapt to."""
+    for proxy in desired.proxies:
+        view = observed.proxies[proxy.host]
+        if not (isinstance(view, ProxyView) and view.running):
+            continue
+        if proxy in proxies_to_remove(desired, observed):
+            yield tr(
+                "applications on {host} can no longer use 127.0.0.1:{port}", host=proxy.host, port=view.port
+            )
+        elif proxy.files and (endpoint := desired.spec.endpoint) and endpoint.port != view.port:
+            yield tr(
+                "applications on {host} must use port {port} instead of {old_port}",
+                host=proxy.host,
+                port=endpoint.port,
+                old_port=view.port,
+            )
+
+
+def proxy_notes(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields what new proxies cost, and which hosts the plan leaves out."""
+    spec = desired.spec
+    new = [proxy for proxy, view in reachable_proxies(desired, observed) if not view.port]
+    if new and spec.endpoint:
+        yield tr(
+            "endpoint: HAProxy listens at {address} on {hosts}. It about doubles "
+            "the latency of fast commands, and uses that host's processor. Applications must reconnect after an error",
+            address=spec.endpoint.address,
+            hosts=listed(p.host for p in new),
+        )
+        if spec.mode == "sentinel":
+            yield tr(
+                "endpoint: a proxy serves only while it reaches {quorum} of the {sentinels} Sentinels, "
+                "even if the primary is healthy",
+                quorum=spec.quorum,
+                sentinels=spec.sentinels,
+            )
+        else:
+            yield tr(
+                "endpoint: a proxy follows redkeep switchover and redkeep promote, but starts no failover"
+            )
+        if not all(proxy.layout.user for proxy in new):
+            yield tr(
+                "endpoint: without root and systemd, only redkeep apply starts the proxy after a crash or a reboot"
+            )
+    yield from unreachable_proxy_notes(desired, observed, removed_only=False)
+
+
+def unreachable_proxy_notes(desired: Desired, observed: Observed, *, removed_only: bool) -> Iterator[str]:
+    for proxy in desired.proxies:
+        if not isinstance(view := observed.proxies[proxy.host], Unreachable):
+            continue
+        if not proxy.files:
+            yield tr(
+                "{host} is not under `endpoint` in this file, but its proxy might still run ({reason}). "
+                "To remove it: redkeep apply --remove {host}. If that host is gone: redkeep apply --lost {host}",
+                host=proxy.host,
+                reason=view.reason,
+            )
+        elif not removed_only:
+            yield tr(
+                "{host} cannot be reached, so its proxy stays as it is ({reason})",
+                host=proxy.host,
+                reason=view.reason,
+            )

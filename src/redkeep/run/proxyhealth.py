@@ -1,0 +1,174 @@
+"""Whether applications can write through each proxy of ``endpoint:``. ``health.py`` and ``verify.py`` ask this."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+
+from redkeep.errors import HostError, RedkeepError
+from redkeep.messages import tr
+from redkeep.model.finding import listed
+from redkeep.model.health import APPLY, PROXIES_CURRENT, PROXIES_WORK, Condition
+from redkeep.model.proxy import OLD_SERVER, ProxyReport
+from redkeep.model.topology import Observed, ProxyView, Unreachable
+from redkeep.observe.healthprobes import try_write
+from redkeep.planning.desired import DesiredProxy
+from redkeep.planning.endpoint import reachable_proxies, update_reason
+from redkeep.planning.hostfiles.acl import WATCH
+from redkeep.planning.switchover import is_primary
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.proxies import ask_proxy
+from redkeep.state.lock import lock_holder
+from redkeep.state.unfinished import MIGRATE
+from redkeep.wire.client import Client, Login
+
+#: Seconds that a proxy may need to follow a change of the primary.
+_SETTLE_S = 2.5
+_TIMEOUT_S = 3.0
+
+
+async def proxy_conditions(deployment: Deployment, state: State) -> list[Condition]:
+    """Leaves out the proxies that were only added to the deployment file, and have not been applied yet."""
+    desired, observed = state.desired, state.observed
+    migration, command = deployment.unfinished.requests.get(MIGRATE), APPLY
+    if migration:  # apply is refused, but every step of a migration repairs the proxies
+        step = {"following": migration["source"], "back": "--back"}.get(migration["phase"], "--cut-over")
+        command = f"redkeep migrate {step}"
+    conditions = list(_unreachable(deployment, state))
+    proxies = [
+        (p, v) for p, v in reachable_proxies(desired, observed) if p.host in deployment.proxies.recorded
+    ]
+    problems = await asyncio.gather(
+        *(write_problem(deployment, state, observed, proxy, view) for proxy, view in proxies)
+    )
+    comparable = (
+        deployment.unfinished.was_applied(deployment.spec)
+        and not (lock_holder(observed)[1] or deployment.unfinished.upgraded)
+        and len(observed.facts) == len(observed.hosts)
+    )
+    for (proxy, view), problem in zip(proxies, problems, strict=True):
+        outdated = update_reason(proxy, view) if comparable else ""
+        if problem and (outdated or view.report is None):
+            text = tr(
+                "{host}: {problem}. To repair it: {command}",
+                host=proxy.host,
+                problem=problem,
+                command=command,
+            )
+            conditions.append(Condition("writes", PROXIES_WORK, "no", text, command))
+        elif outdated:
+            text = tr(
+                "{host}: its proxy is not up to date, and might fail after a failover or a reboot: {command}",
+                host=proxy.host,
+                command=command,
+            )
+            conditions.append(Condition("deployment", PROXIES_CURRENT, "no", text, command))
+        else:
+            conditions.append(
+                Condition.unless(problem and f"{proxy.host}: {problem}", "writes", PROXIES_WORK)
+            )
+            if not (problem or migration) and (
+                silent := await _silent_nodes(deployment, observed, proxy, view)
+            ):
+                text = tr(
+                    "{host}: its proxy cannot reach {nodes}, and might not follow a failover. "
+                    "Check the security group and the network",
+                    host=proxy.host,
+                    nodes=listed(silent),
+                )
+                conditions.append(Condition("failover", PROXIES_WORK, "no", text))
+    return conditions
+
+
+def _unreachable(deployment: Deployment, state: State) -> Iterator[Condition]:
+    for proxy in state.desired.proxies:
+        view = state.observed.proxies[proxy.host]
+        if proxy.files and proxy.host in deployment.proxies.recorded and isinstance(view, Unreachable):
+            text = tr(
+                "{host}: the proxy was not checked, because its host cannot be reached ({reason})",
+                host=proxy.host,
+                reason=view.reason,
+            )
+            yield Condition("deployment", PROXIES_WORK, "unknown", text)
+
+
+async def _silent_nodes(
+    deployment: Deployment, observed: Observed, proxy: DesiredProxy, view: ProxyView
+) -> list[str]:
+    """Returns the nodes that answer Redkeep, but twice in a row not the proxy."""
+
+    def silent(report: ProxyReport | None) -> set[str]:
+        return {n for n, up in report.answers.items() if not up and n in observed.views} if report else set()
+
+    if not silent(view.report):
+        return []
+    await asyncio.sleep(1.0)
+    return sorted(silent(view.report) & silent(await _ask(deployment, proxy)))
+
+
+async def _ask(deployment: Deployment, proxy: DesiredProxy) -> ProxyReport | None:
+    with suppress(HostError):
+        return await ask_proxy(deployment.fleet.proxies.hosts[proxy.host], proxy.layout)
+    return None
+
+
+async def write_problem(
+    deployment: Deployment, state: State, observed: Observed, proxy: DesiredProxy, view: ProxyView
+) -> str:
+    """Says why a write through the proxy does not reach the primary, even after a moment.
+
+    Empty if it does, and also if there is no primary: other conditions report that.
+    """
+    if not view.running:
+        return tr("the proxy is not running, so its applications cannot connect")
+    targets = [node.name for node in state.desired.all_servers if is_primary(observed, node)]
+    if (old := deployment.old_server) and old.rule == "old":
+        targets = [OLD_SERVER]
+    deadline, report = time.monotonic() + _SETTLE_S, view.report
+    while True:
+        if report is None:
+            problem = tr("the proxy does not answer")
+        elif not targets:
+            return ""
+        elif report.primary in targets:
+            problem = await _try_write(deployment, observed, proxy, view.port, report.primary)
+        elif report.primary:
+            problem = tr(
+                "the proxy leads to {target}, but the primary is {primary}",
+                target=report.primary,
+                primary=targets[0],
+            )
+        elif silent := [node for node, up in report.answers.items() if not up]:
+            problem = tr(
+                "the proxy finds no primary, because it gets no answer from {nodes}", nodes=listed(silent)
+            )
+        else:
+            problem = tr(
+                "the proxy finds no primary, because the nodes disagree or name a server that it lacks"
+            )
+        if not problem or time.monotonic() > deadline:
+            return problem
+        await asyncio.sleep(0.1)
+        report = await _ask(deployment, proxy)
+
+
+async def _try_write(
+    deployment: Deployment, observed: Observed, proxy: DesiredProxy, port: int, target: str
+) -> str:
+    """Uses the user with the fewest rights, because the application host sees its password."""
+    opener = partial(
+        deployment.fleet.proxies.hosts[proxy.host].connect, "127.0.0.1", port, timeout=_TIMEOUT_S
+    )
+    login = None if target == OLD_SERVER else Login(WATCH, deployment.secrets.watch)
+    try:
+        async with await Client.open(opener, where=proxy.host, login=login, timeout=_TIMEOUT_S) as client:
+            if login:
+                await try_write(client, observed.views[target])
+            else:
+                await client.pipeline([("PING",)])  # even a refusal shows that the old server answers
+    except RedkeepError as error:
+        return tr("a write through the proxy to {target} fails: {what}", target=target, what=error.what)
+    return ""

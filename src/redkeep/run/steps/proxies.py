@@ -1,0 +1,86 @@
+"""Steps that install, update and remove the proxy on an application host."""
+
+from __future__ import annotations
+
+from redkeep.errors import EngineError
+from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
+from redkeep.install.haproxy import install_haproxy
+from redkeep.messages import tr
+from redkeep.model.plan import Step
+from redkeep.model.topology import ProxyView
+from redkeep.planning.desired import DesiredProxy
+from redkeep.planning.hostfiles.acl import ENDPOINT
+from redkeep.planning.hostfiles.layout import ProxyLayout
+from redkeep.planning.provision import changed_files
+from redkeep.run.context import Context
+from redkeep.run.proxies import ask_proxy
+from redkeep.tasks import becomes_true
+
+#: Seconds until a proxy must report its new configuration.
+_START_LIMIT = 20.0
+
+
+def _of_step(context: Context, step: Step) -> tuple[Host, DesiredProxy, ProxyView]:
+    view = context.observed.proxies[step.host]
+    assert isinstance(view, ProxyView)
+    proxy = next(proxy for proxy in context.desired.proxies if proxy.host == step.host)
+    return context.fleet.proxies.hosts[step.host], proxy, view
+
+
+async def install(context: Context, step: Step) -> None:
+    host, _, view = _of_step(context, step)
+    await install_haproxy(host, view.facts)
+
+
+async def set_proxy(context: Context, step: Step) -> None:
+    await update_proxy(*_of_step(context, step))
+
+
+async def update_proxy(host: Host, proxy: DesiredProxy, view: ProxyView) -> None:
+    """Writes the files, and waits until the proxy uses them. It is reloaded only if its configuration differs."""
+    layout, files = proxy.layout, changed_files(proxy.files, view.facts)
+    unused = set(layout.files) - {file.path for file in proxy.files} - {layout.unit_file}
+    await host.run(
+        invocation("endpoint/prepare", *sorted(unused), FOLDER=layout.folder, PROXY_USER=layout.user)
+    )
+    await host.write(files)
+    await host.run(
+        invocation(
+            "endpoint/start",
+            FOLDER=layout.folder,
+            PROGRAM=view.program,
+            UNIT=layout.unit if layout.user else "",
+            NEW_UNIT=view.report is None or any(file.path == layout.unit_file for file in files),
+            RELOAD=view.report is not None,
+            LOADED=view.report is not None and view.report.version == proxy.version,
+        ),
+        timeout=120.0,
+    )
+
+    async def loaded() -> bool:
+        report = await ask_proxy(host, layout)
+        return report is not None and report.version == proxy.version
+
+    if not await becomes_true(loaded, within=_START_LIMIT):
+        log = f"journalctl -u {layout.unit} -n 30" if layout.user else f"cat {layout.folder}/run/log"
+        raise EngineError(
+            tr("the proxy does not use its new configuration"),
+            where=f"{proxy.host}: {layout.config}",
+            next=tr("see its log on the host: {log}", log=log),
+        )
+
+
+async def delete_user(context: Context, step: Step) -> None:
+    await context.fleet.call(context.desired.node(step.node), "ACL", "DELUSER", ENDPOINT)
+
+
+async def remove_proxy(context: Context, step: Step) -> None:
+    host, proxy, _ = _of_step(context, step)
+    await take_down_proxy(host, proxy.layout)
+
+
+async def take_down_proxy(host: Host, layout: ProxyLayout) -> None:
+    unit = layout.unit if layout.user else ""
+    script = invocation("endpoint/remove", FOLDER=layout.folder, UNIT=unit, PROXY_USER=layout.user)
+    await host.run(script, timeout=120.0)

@@ -1,0 +1,229 @@
+"""``endpoint:`` with the real HAProxy on this machine. The clients know one address, and never retry."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.cli import Redkeep
+from tests.live.servers import available, running, until
+from tests.live.site import NO_RETRY, Site
+from tests.live.writer import Writer
+from tests.ports import free_block
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="HAProxy is not installed"),
+]
+READY = ("--yes", "--applications-ready", "--json")
+
+
+class Proxied(Site):
+    def __init__(self, folder: Path, mode: str, count: int) -> None:
+        super().__init__(folder, mode, count)
+        self.proxy = free_block(2)
+
+    def write(self, more: str = "", *, endpoint: bool = True) -> None:
+        section = f"endpoint: {{port: {self.proxy}, hosts: [local]}}\n" if endpoint else ""
+        super().write(f"replicas: {len(self.servers) - 1}\n{section}{more}")
+        self.run.write(
+            self.run.file.read_text().replace("failover: fast\n", "")
+        )  # no failover on a busy machine
+
+    def application(self, password: str | None = "") -> redis.Redis:
+        password = self.password() if password == "" else password
+        return redis.Redis(
+            port=self.proxy, password=password, retry=NO_RETRY, socket_timeout=60, decode_responses=True
+        )
+
+    @property
+    def proxy_folder(self) -> Path:
+        parent = Path("/var/lib") if os.geteuid() == 0 else self.run.folder / ".local/share"
+        return parent / "redkeep-endpoint" / self.name
+
+    @property
+    def master_process(self) -> int:
+        return int((self.proxy_folder / "run/pid").read_text())
+
+    def primary(self) -> int:
+        return next(port for port, role in self.roles().items() if role == "master")
+
+
+@contextmanager
+def deployed(folder: Path, mode: str, count: int, more: str = "", **variables: str) -> Iterator[Proxied]:
+    site = Proxied(folder, mode, count)
+    site.run.environment = {**site.run.environment, **variables}
+    site.write(more)
+    try:
+        site.apply()
+        yield site
+    finally:
+        site.destroy()
+    assert not site.proxy_folder.exists()
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
+    with deployed(tmp_path_factory.mktemp("endpoint"), "sentinel", 2) as site:
+        yield site
+
+
+def test_url_client_and_status_name_the_endpoint(site: Proxied) -> None:
+    endpoint = site.run("url", "--reveal", "--json").ok().json["endpoint"]
+    assert endpoint["hosts"] == ["local"]
+    assert redis.Redis.from_url(endpoint["url"]).info("server")["tcp_port"] == site.primary()
+    settings = site.run("client", "redis-py").ok().stdout
+    assert str(site.proxy) in settings
+    assert str(site.sentinels[0]) not in settings
+    assert str(site.sentinels[0]) in site.run("client", "redis-py", "--direct").ok().stdout
+    (proxy,) = site.run("status", "--json").ok().json["proxies"]
+    assert (proxy["state"], proxy["primary"]) == ("ok", f"local:{site.primary()}")
+
+
+def test_a_client_with_one_address_follows_a_switchover(site: Proxied) -> None:
+    before = site.primary()
+    with Writer(site.application, interval=0.02) as writer:
+        site.run("switchover", f"local:{before}", "--yes").ok()
+        writer.wait_for_writes(5)
+    assert writer.lost() == []
+    assert site.application().info("server")["tcp_port"] == site.primary() != before
+
+
+@pytest.mark.skipif(Path("/run/systemd/system").is_dir(), reason="systemd would restart the proxy")
+def test_a_stopped_proxy_is_reported_and_started_again(site: Proxied) -> None:
+    os.killpg(site.master_process, signal.SIGKILL)
+    status = site.run("status", "--json")
+    assert (status.status, status.json["proxies"][0]["state"]) == (3, "not running")
+    assert "redkeep apply" in status.json["problems"][0]
+    assert [step["action"] for step in site.apply()] == ["set-proxy"]
+    assert site.application().set("key", "value")
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("mode: cluster\nendpoint: {hosts: [local], port: 6400}", "breaks Pub/Sub"),
+        ("mode: sentinel\nendpoint: {hosts: [local]}", "uses port 6379"),
+        ("mode: sentinel\nendpoint: {hosts: []}", "no hosts"),
+        ("mode: sentinel\nendpoint: {hosts: [web-1]}", "listen only at 127.0.0.1"),
+        ("mode: sentinel\nendpoint: {hosts: [root@web]}", "needs a name"),
+    ],
+)
+def test_impossible_endpoints_are_refused(tmp_path: Path, text: str, words: str) -> None:
+    run = Redkeep(tmp_path)
+    run.write(f"hosts: [local]\n{text}\n")
+    run("plan", "--json").error(2, words)
+
+
+@pytest.mark.long
+def test_check_names_a_frozen_or_changed_proxy(site: Proxied) -> None:
+    def rules() -> set[str]:
+        return {finding["rule"] for finding in site.run("check", "--json").json["findings"]}
+
+    healthy = rules()
+    assert not healthy & {"endpoint-down", "endpoint-outdated", "connection-churn", "signs-of-intrusion"}
+    config = site.proxy_folder / "haproxy.cfg"
+    config.chmod(0o600)
+    config.write_text(config.read_text() + "# by hand\n")
+    assert "endpoint-outdated" in rules()
+    connection = site.application()
+    before = connection.client_id()
+    site.apply()
+    assert connection.client_id() == before, "the running configuration was right, so no reload was needed"
+    os.killpg(site.master_process, signal.SIGSTOP)
+    assert "endpoint-down" in rules()
+    site.apply()
+    assert not rules() & {"endpoint-down", "endpoint-outdated"}
+
+
+@pytest.mark.long
+def test_connections_survive_a_full_server_and_a_short_stall(site: Proxied) -> None:
+    connection, admin = site.application(), site.admin(site.primary())
+    before, pid = connection.client_id(), admin.info("server")["process_id"]
+    rejected = admin.info("stats")["rejected_connections"]
+    admin.config_set("maxclients", 1)
+    until(lambda: admin.info("stats")["rejected_connections"] > rejected + 5)
+    admin.config_set("maxclients", 10000)
+    admin.execute_command("CLIENT", "PAUSE", 1500)
+    assert connection.client_id() == before
+    assert admin.info("server")["process_id"] == pid
+
+
+@pytest.mark.long
+def test_tls_rotation_drill_and_removal(tmp_path: Path) -> None:
+    with deployed(tmp_path, "sentinel", 2, "tls: true\nauth: none\ndrills: allowed\n") as site:
+        with Writer(lambda: site.application(None), interval=0.02) as writer:
+            site.rotate("all")
+            site.rotate("--finish")
+            writer.wait_for_writes(5)
+        assert writer.lost() == []
+        (run,) = site.run("drill", "primary-kill", "--rate", "20", "--yes", "--json").ok().json["runs"]
+        assert run["proxies"][0]["acknowledged"] > 0
+        site.write("tls: true\n", endpoint=False)
+        assert site.run("apply", "--yes").status == 4
+        assert "remove-proxy" in [step["action"] for step in site.run("apply", *READY).ok().json["steps"]]
+        assert not site.proxy_folder.exists()
+        assert "endpoint" not in site.run("cli", "ACL", "USERS").ok().stdout
+        assert site.apply() == []
+
+
+@pytest.mark.long
+def test_standalone_follows_a_switchover_and_refuses_a_taken_port(tmp_path: Path) -> None:
+    with deployed(tmp_path, "standalone", 2) as site:
+        with Writer(site.application, interval=0.02) as writer:
+            site.run("switchover", f"local:{site.port}", "--yes").ok()
+            writer.wait_for_writes(5)
+        assert writer.lost() == []
+        assert site.application().info("server")["tcp_port"] == site.port + 1
+        site.proxy += 1
+        site.write()
+        with running(available()[0], tmp_path / "other", port=site.proxy):
+            site.run("apply", *READY).error(4, f"port {site.proxy} is taken")
+        site.run("apply", *READY).ok()
+        assert site.application().ping()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("mode", "copy"), [("sentinel", False), ("standalone", False), ("sentinel", True)])
+def test_an_application_is_migrated_without_a_restart(tmp_path: Path, mode: str, copy: bool) -> None:
+    with (
+        running(
+            available()[0], tmp_path / "old", "requirepass old-secret\nrepl-diskless-sync-delay 0\n"
+        ) as old,
+        deployed(tmp_path, mode, 2, "passwords: {app: {env: OLD}}\n", OLD="old-secret") as site,
+    ):
+
+        def migrate(*words: str) -> dict:
+            return site.run("migrate", *words, *READY).ok().json
+
+        def server() -> int:
+            return site.application().info("server")["tcp_port"]
+
+        first_step = [f"redis://:old-secret@127.0.0.1:{old.port}", *["--copy"] * copy]
+        assert migrate(*first_step)["endpoint"] == f"127.0.0.1:{site.proxy}"
+        with Writer(site.application, interval=0.02) as writer:
+            migrate("--cancel")
+            site.apply()
+            assert server() == old.port, "applications keep the old server after --cancel"
+            migrate(*first_step)
+            assert site.run("status", "--json").ok().json["state"] == "migrating"
+            migrate("--cut-over")
+            assert server() in site.servers
+            if not copy:
+                migrate("--back")
+                assert server() == old.port
+                migrate("--cut-over")
+                assert not [error for error in writer.errors if "ReadOnly" in error]
+            migrate("--finish")
+            writer.wait_for_writes(5)
+        assert writer.lost() == []
+        assert server() in site.servers
+        assert site.apply() == []
