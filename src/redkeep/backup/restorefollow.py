@@ -22,10 +22,11 @@ from redkeep.messages.recognition import recognized
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.formats import MALFORMED
+from redkeep.model.values import Value
 from redkeep.run.deployment import Deployment
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.lastrestore import FOLLOW
-from redkeep.run.jobs.records import JOB, RESTORE_JOB, HostUnfit, JobDied, error_as_json
+from redkeep.run.jobs.records import JOB, RESTORE_JOB, HostUnfit, JobDied, JobStopped, error_as_json
 from redkeep.run.opening import open_deployment
 from redkeep.state.unfinished import restore_command
 from redkeep.tasks import in_background
@@ -72,7 +73,7 @@ async def follow(
         error.next = tr("when the host answers again: {command}", command=follow_command(deployment))
         raise
     if last.error:
-        if isinstance(last.error, HostUnfit | JobDied) and not (last.state or {}).get("begun"):
+        if isinstance(last.error, HostUnfit | JobDied) and not _has_begun(last):
             last.error.next = tr(
                 "nothing was changed. Run the restore again; with --here, this computer does the work"
             )
@@ -112,19 +113,34 @@ async def _answer(
 async def cancel_unless_begun(deployment: Deployment, leader: Job, others: Sequence[Job]) -> Interrupted:
     """After Ctrl-C: ends a restore that has changed nothing yet. A later one continues, because keys are missing."""
     with contextlib.suppress(RedkeepError):
-        await leader.tell("cancel", True)
-        deadline = time.monotonic() + _END_SECONDS
-        while time.monotonic() < deadline:
-            view = await leader.look(wait=0.2)
-            if view.state and view.state["begun"]:
-                break
-            if not view.running:
-                await _end(deployment, leader, others, failed=True)
-                return Interrupted(tr("the restore is cancelled; nothing was changed"))
+        view = await _ask_to_cancel(leader)
+        if not (view.running or _has_begun(view)):
+            await _end(deployment, leader, others, failed=True)
+            return Interrupted(tr("the restore is cancelled; nothing was changed"))
     return Interrupted(
         tr("the hosts continue the restore"),
         next=tr("to see its end: {command}", command=follow_command(deployment)),
     )
+
+
+async def _ask_to_cancel(leader: Job) -> JobView:
+    """The job agrees only before its first change. Returns when it has ended, has begun, or does not react."""
+    await leader.tell("cancel", True)
+    deadline = time.monotonic() + _END_SECONDS
+    while True:
+        view = await leader.look(wait=0.2)
+        if _has_begun(view) or not view.running or time.monotonic() > deadline:
+            return view
+
+
+def _has_begun(view: JobView) -> bool:
+    return bool(view.state and view.state.get("begun"))
+
+
+def _command_of(deployment: Deployment, view: JobView) -> str:
+    """Returns the command that repeats the restore of this leader."""
+    command = f"redkeep restore {view.about['arguments']}"
+    return command if view.about["origin"] else command + follow_command(deployment).removeprefix(FOLLOW)
 
 
 def follow_command(deployment: Deployment) -> str:
@@ -161,27 +177,70 @@ async def follow_last(
                 time=local_time(iso_time(int(view.about["started"]))),
             )
             emit(Note(note))
-        return await follow(deployment, leader, options, approve, emit), options
+        try:
+            return await follow(deployment, leader, options, approve, emit), options
+        except HostError:
+            raise
+        except RedkeepError as error:  # its advice is meant for the command that has started the restore
+            command = _command_of(deployment, view)
+            if isinstance(error, JobStopped):
+                error.what = tr("the restore was stopped before it changed a key")
+                if _has_begun(await leader.look()):
+                    error.what = tr("the restore was stopped after it had begun to change keys")
+                error.next = tr("to restore: {command}", command=command)
+            else:
+                emit(Note(tr("the command of this restore was: {command}", command=command)))
+            raise
 
 
-async def stop(spec: Spec, file: Path, *, approve: Approve) -> str:
-    """``redkeep restore --cancel``. Returns the command that finishes the restore, or "" if no keys are missing."""
+class Stopped(Value):
+    """The result of ``redkeep restore --cancel``."""
+
+    #: whether the restore has changed keys, and whether it has reached its end all the same
+    changed: bool
+    completed: bool
+    #: whether this or an earlier restore of all keys is unfinished
+    keys_missing: bool
+    #: the command that repeats the restore; empty if it is unknown or not needed
+    command: str
+
+
+async def stop(spec: Spec, file: Path, *, approve: Approve) -> Stopped:
+    """``redkeep restore --cancel``. Asks again if the restore begins to change keys while the question waits."""
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         jobs = _jobs(deployment)
         if not any(view.running for view in await asyncio.gather(*(job.look() for job in jobs))):
             raise UsageError(tr("the hosts run no restore"), where=str(file), next="redkeep status")
-        detail = tr("If it has deleted the current keys already, keys are missing until you restore again.")
-        await confirm(
-            approve,
-            question(tr("stop the restore of {deployment}?", deployment=spec.name), detail),
-            next=FOLLOW,
-        )
-        if led := await last_restore(deployment):
-            await led[0].stop()
-            await led[0].mark_seen()
+        leader, view = await last_restore(deployment) or (None, JobView())
+        if not view.running:  # the result of an earlier restore; the leader's host might be down
+            leader, view = None, JobView()
+
+        async def ask(detail: str) -> None:
+            text = tr("stop the restore of {deployment}?", deployment=spec.name)
+            await confirm(approve, question(text, detail), next=follow_command(deployment))
+
+        if leader is None:
+            await ask(
+                tr("If it has deleted the current keys already, keys are missing until you restore again.")
+            )
+        else:
+            if not _has_begun(view):
+                await ask(tr("It has changed no key so far."))
+                view = await _ask_to_cancel(leader)
+            if view.running and _has_begun(view):
+                await ask(
+                    tr(
+                        "It has begun to change keys. If you stop it, keys may be missing until you restore again."
+                    )
+                )
+            await leader.stop()
+            await leader.mark_seen()
+            view = await leader.look()
         await asyncio.gather(*(job.stop() for job in jobs))
         await deployment.unfinished.read()
-        return restore_command(deployment.unfinished.requests)
+        unfinished, completed = restore_command(deployment.unfinished.requests), view.result is not None
+        command = _command_of(deployment, view) if leader and not completed else unfinished
+        return Stopped(leader is None or _has_begun(view), completed, bool(unfinished), command)
 
 
 async def _require_restore(deployment: Deployment) -> tuple[Job, JobView]:
@@ -191,7 +250,11 @@ async def _require_restore(deployment: Deployment) -> tuple[Job, JobView]:
         raise next(iter(deployment.fleet.failed.values()))
     if found is None:
         raise UsageError(
-            tr("these hosts have run no restore"), where=str(deployment.file), next="redkeep status"
+            tr(
+                "the hosts have no result of a restore: none has run, or the keys of the last one passed through a computer"
+            ),
+            where=str(deployment.file),
+            next=tr("on that computer: redkeep log"),
         )
     return found
 

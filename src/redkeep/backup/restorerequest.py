@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -86,6 +87,12 @@ class RestoreOptions(Value):
         return f" --keep-expired {self.expired_lifetime_ms // 1000}s" if self.expired_lifetime_ms else ""
 
     @property
+    def choice_of_keys(self) -> list[str]:
+        """The words of a command that restores the same keys in the same way."""
+        words = ["--keys", self.match] * bool(self.match) + ["--prefix", self.prefix] * bool(self.prefix)
+        return words + ["--replace"] * self.replace + ["--allow-eviction"] * self.allow_eviction
+
+    @property
     def pattern(self) -> str:
         """The pattern that matches the restored keys, including their prefix."""
         escaped_prefix = re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix)
@@ -117,7 +124,12 @@ class RestorePlan(Value):
     @property
     def about(self) -> dict[str, Any]:
         """What a command that follows this restore needs."""
-        return {"id": self.backup.id, "origin": self.origin, "options": self.options.as_json()}
+        return {
+            "id": self.backup.id,
+            "origin": self.origin,
+            "options": self.options.as_json(),
+            "arguments": " ".join([self.arguments, *map(shlex.quote, self.options.choice_of_keys)]),
+        }
 
     def as_json(self) -> dict[str, Any]:
         snapshots = [
@@ -170,6 +182,8 @@ class Copied(Value):
     differences: tuple[Difference, ...] = ()
     #: library -> the target's error
     refused_libraries: Mapping[str, str] = field(default_factory=dict)
+    #: whether each server has the keys in a file already
+    on_disk: bool = False
 
     def __add__(self, other: Copied) -> Copied:
         return Copied(

@@ -103,7 +103,8 @@ def _remarks(result: Restored, options: RestoreOptions) -> Iterator[str]:
         yield tr("Restored although expired since the backup: {keys}.", keys=_keys(result.revived))
     if result.left_alone:
         yield tr(
-            "Left as they are: {keys} that match, but are not in the backup.", keys=_keys(result.left_alone)
+            "Left as they are: {keys} with a matching name, but not in the backup.",
+            keys=_keys(result.left_alone),
         )
     if result.unsaved_writes:
         yield tr(

@@ -213,9 +213,16 @@ def test_ctrl_c_before_the_first_change_cancels_and_here_restores_without_a_job(
     assert (process.returncode, "nothing was changed" in said) == (130, True), said
     assert "again" not in said
     site.run("restore", "--cancel", "--yes").error(2, "run no restore")
+    site.run("restore", "--follow").error(
+        1, "before it changed a key", f"redkeep restore {backup} --keys '*'"
+    )
+    with subprocess.Popen(command, cwd=folder, env=variables, stderr=subprocess.PIPE, text=True) as process:
+        assert any("--follow" in line for line in process.stderr)
+        process.kill()
+    assert "It has changed no key." in site.run("restore", "--cancel", "--yes").ok().text
     assert site.run("restore", backup, "--here", "--yes", "--json").ok().json["compared"] == 5
     assert server.get("later") is None
-    site.run("restore", "--follow").error(2, "have run no restore")
+    site.run("restore", "--follow").error(2, "no result of a restore", "passed through a computer")
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ import typer
 
 from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, OwnerOption, YesOption
-from redkeep.cli.output import clean, err, out, out_json
+from redkeep.cli.output import clean, err, out, out_json, wrapped
 from redkeep.cli.restorereport import restore_lines
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
@@ -184,19 +184,29 @@ def _follow(spec: Spec, file: Path, *, yes: bool, json: bool) -> int:
 def _cancel(spec: Spec, file: Path, *, yes: bool, json: bool) -> int:
     from redkeep.backup.restorefollow import stop
 
-    command = run(lambda approve, _: stop(spec, file, approve=approve), yes=yes)
+    stopped = run(lambda approve, _: stop(spec, file, approve=approve), yes=yes)
+    command = clean(stopped.command)
     if json:
-        out_json({"cancelled": True, "next": command or None})
-    else:
-        out(tr("The restore is stopped."))
-        if command:
-            out(
+        unfinished = stopped.keys_missing or stopped.changed
+        next_ = stopped.command if unfinished else ""
+        out_json({"cancelled": not stopped.completed, "changed": stopped.changed, "next": next_ or None})
+    elif stopped.completed:
+        out(tr("The restore had ended already. For its result: redkeep restore --follow"))
+    elif stopped.keys_missing:
+        out(
+            wrapped(
                 tr(
-                    "Keys may be missing, and servers that have not restarted refuse applications,\nuntil you "
-                    "run: {command}",
-                    command=clean(command),
+                    "The restore is stopped. Keys may be missing, and applications are refused until it is finished."
                 )
             )
+        )
+        out(tr("To finish it: {command}", command=command))
+    elif not stopped.changed:
+        out(tr("The restore is stopped. It has changed no key."))
+    else:
+        out(tr("The restore is stopped. It may have restored a part of the keys."))
+        if command:
+            out(tr("To restore all of them: {command}", command=command))
     return 0
 
 
