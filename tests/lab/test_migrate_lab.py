@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from subprocess import PIPE
@@ -159,3 +160,51 @@ def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFact
     assert (result["keys"], result["follows_changes"], result["blocked"]) == (20_000, True, "all")
     site.run("migrate", "--finish", *options).ok()
     assert "later" in site.run("cli", "GET", "key:1").ok().stdout
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("mode", "steps", "lost", "way_out"),
+    [
+        ("sentinel", [""], "a13", "migrate --cancel"),
+        ("cluster", ["--copy"], "a13", "migrate --cancel"),
+        ("cluster", ["", "--cut-over"], "a13", "migrate --finish"),
+        ("sentinel", [""], "a11", "destroy"),
+    ],
+    ids=["cancel", "cancel-copy", "finish", "destroy"],
+)
+def test_a_lost_host_and_a_lost_folder_are_no_dead_end(
+    fresh_lab: LabFactory, tmp_path: Path, mode: str, steps: list[str], lost: str, way_out: str
+) -> None:
+    hosts = ["a11", "a12", "a13"]
+    lab = fresh_lab([*hosts, "a14"], layers=["redis"])
+    site, text = (
+        Site.at(lab, tmp_path),
+        STANDALONE.replace("standalone", mode) + "port: 7000\nfailover: fast\n",
+    )
+    text += "sentinel_port: 27000\n" * (mode == "sentinel")
+    site.write(text, only=hosts)
+    site.apply()
+    private, options = lab["a14"].private, ("--yes", "--applications-ready")
+    source, client = (
+        f"redis://:old@{private}:7777",
+        f"redis-cli -h {private} -p 7777 -a old --no-auth-warning",
+    )
+    lab.exec("a14", f"cd /tmp && redis-server --port 7777 --bind {private} --requirepass old --daemonize yes")
+    lab.exec("a14", f"until {client} SET greeting hello; do sleep 0.1; done")
+    for step in steps:
+        site.run("migrate", *[source] * (step != "--cut-over"), *step.split(), *options).ok()
+        shutil.rmtree(tmp_path / ".redkeep")
+        assert site.status()["state"] == "migrating"
+    lab.power_cut(lost)
+    until(lambda: f"redkeep {way_out}" in site.run("migrate", "--cut-over", *options).stderr, seconds=60)
+    if way_out == "destroy":
+        assert f"{lost}: not reached" in site.run("destroy", "--yes").text
+    else:
+        site.run(*way_out.split(), *options).ok()
+    site.write(text, only=[*(host for host in hosts if host != lost), "a14"])
+    site.run("apply", *("--lost", lost) * (way_out != "destroy"), *options).ok()
+    if way_out != "migrate --finish":
+        for step in (source, "--cut-over"):
+            site.run("migrate", step, *options).ok()
+    assert "hello" in site.run("cli", "GET", "greeting").ok().stdout

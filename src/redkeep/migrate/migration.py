@@ -18,6 +18,7 @@ from redkeep.keys.primaries import (
     Primaries,
     Primary,
     primaries_of_client,
+    primaries_of_deployment,
     primaries_of_file,
 )
 from redkeep.messages import tr
@@ -183,7 +184,12 @@ class Sides:
         if not self.migration.copied:
             yield self.new_as_source
             return
-        async with primaries_of_file(self.deployment.spec, self.deployment.file, self.approve) as copy:
+        opening = (
+            primaries_of_deployment(self.deployment, self.state)  # the migration ends without some hosts
+            if self.deployment.fleet.failed
+            else primaries_of_file(self.deployment.spec, self.deployment.file, self.approve)
+        )
+        async with opening as copy:
             await name_connections(copy)
             self.open_copies.append(copy)
             try:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from redkeep.errors import HostUnreachable, RedkeepError, RefusedError, UsageError, WireError
+from redkeep.errors import NodeUnreachable, RedkeepError, RefusedError, UsageError, WireError
 from redkeep.keys.primaries import (
     LoginError,
     Primaries,
@@ -16,6 +16,7 @@ from redkeep.keys.primaries import (
 )
 from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
+from redkeep.migrate.losthosts import can_end_without_hosts, ending_without_hosts, require_all_hosts
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.record import CERTIFICATES, Migration, forget_migration, stored_access, stored_migration
 from redkeep.model.deploymentfile.spec import Spec
@@ -66,9 +67,13 @@ async def open_sides(
     """
     async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         state = await deployment.observe()
-        _require_all_hosts(deployment, state)
-        begun = MIGRATE in deployment.unfinished.requests or not url
-        await begin_change(deployment, "migrate (begun)" if begun else "migrate", state)
+        command = "migrate (begun)" if MIGRATE in deployment.unfinished.requests or not url else "migrate"
+        if ending and can_end_without_hosts(deployment, state):
+            command = "migrate (ending)"
+            emit(ending_without_hosts(deployment, state))
+        else:
+            require_all_hosts(deployment, state, _SIDES)
+        await begin_change(deployment, command, state)
         async with deployment.locked("migrate"), contextlib.AsyncExitStack() as stack:
             migration = stored = stored_migration(deployment)
             if stored is None and not url:
@@ -101,6 +106,8 @@ async def open_sides(
                 await _connect(sides, given, ending=ending, start=start, without_old=without_old)
                 yield sides
             except RedkeepError as error:
+                if isinstance(error, NodeUnreachable) and error.where in state.observed.views:
+                    error.next = tr("when redkeep status reaches all servers, repeat the command")
                 if side := _side(sides):
                     error.what = f"{error.what.rstrip('.')}. {side}"
                 raise
@@ -213,32 +220,6 @@ def _side(sides: Sides) -> str:
     return _SIDES.get(sides.reached or sides.migration.phase, "") if under_way else ""
 
 
-def _require_all_hosts(deployment: Deployment, state: State) -> None:
-    """Raises ``HostUnreachable`` if a host is down. If the servers were swapping roles, it says how to allow writes."""
-    try:
-        deployment.require_all_hosts(state)
-    except HostUnreachable as error:
-        stored = stored_migration(deployment)
-        if stored and stored.phase in ("cut-over", "back"):
-            error.what = tr(
-                "a host does not answer, and perhaps no server accepts writes: {where}", where=error.where
-            )
-            limit = stored.settings.get("min-replicas-to-write", 0)
-            undo = f"CONFIG SET min-replicas-to-write {limit}" if stored.copied else "REPLICAOF NO ONE"
-            if "min-slaves-to-write" in stored.settings:
-                undo = f"CONFIG SET min-slaves-to-write {stored.settings['min-slaves-to-write']}"
-            undo = "; ".join([undo, *map(" ".join, next(iter(stored.reverts.values()), ()))])
-            error.where = stored.source
-            error.next = tr(
-                "start the host, then repeat the command. Only if no application writes to the new deployment, "
-                "you can send this to the old primary meanwhile: {command}",
-                command=undo,
-            )
-        elif stored:
-            error.what = f"{error.what.rstrip('.')}. {_SIDES[stored.phase]}"
-        raise
-
-
 async def _new_server(
     deployment: Deployment, state: State, stored: Migration | None, *, ending: bool
 ) -> DesiredNode:
@@ -253,6 +234,9 @@ async def _new_server(
         )
     if stored.node in {n.name for n in state.desired.servers}:
         return state.desired.node(stored.node)
+    running = [node for node in state.desired.servers if node.name in state.observed.views]
+    if stored.copied and stored.phase == "moved" and running:  # any server will do, and its host was replaced
+        return running[0]
     hint = tr("redkeep migrate --cancel cancels the migration")
     if ending:
         await forget_migration(deployment)

@@ -60,6 +60,8 @@ GUARDS = {
     "drill": Guards("all", _KEYS),
     "migrate": Guards("all", ("restore", "reshard")),
     "migrate (begun)": Guards("all"),
+    # --finish and --cancel. A lost host can be replaced only after them.
+    "migrate (ending)": Guards("any"),
     "release": Guards("all", (*_KEYS, "migration end", "reshard"), "file"),
     # An interrupted release has deleted records already.
     "release (begun)": Guards("any", identity="unchecked"),

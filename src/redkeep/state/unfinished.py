@@ -265,6 +265,11 @@ def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationSta
         text = tr(
             "redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes", phase=phase
         )
+        if copied and observed.facts.keys() == observed.hosts.keys():  # see migrate/undo.py
+            text = tr(
+                "redkeep migrate --cut-over was interrupted. The old server is still the primary, "
+                "and normally accepts writes again by itself"
+            )
         return MigrationStatus(text, f"redkeep migrate --{phase}", healthy=False, reshaped=not copied)
     if copied or (view and view.role == "replica" and (view.link_up or view.syncing)):
         text = tr(
