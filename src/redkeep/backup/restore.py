@@ -25,7 +25,7 @@ from redkeep.backup.restorefollow import (
 from redkeep.backup.restoreguards import confirm_restore, write_commands
 from redkeep.backup.restorehere import restore_here
 from redkeep.backup.restorehosts import Side, start_on_hosts
-from redkeep.backup.restoreloading import HOLDS
+from redkeep.backup.restoreloading import HOLDS, SYNC_THROUGH_FILE
 from redkeep.backup.restorerequest import REQUEST_KEY, Restored, RestoreOptions, RestorePlan
 from redkeep.backup.restoresteps import not_recorded
 from redkeep.backup.safetycopy import still_exists
@@ -155,6 +155,10 @@ async def _plan(
             emit(not_recorded(error))
     spec = deployment.spec
     setting, _, usual = HOLDS[spec.mode == "cluster"]
+    managed, loading = into.state.desired.servers[0].settings, SYNC_THROUGH_FILE[0]
+    settings = {setting: spec.settings.get(setting, usual)} | {
+        n: v for n, v in managed.items() if n == loading
+    }
     return RestorePlan(
         chosen,
         options,
@@ -165,5 +169,5 @@ async def _plan(
         earlier_copy=earlier if earlier and await still_exists(deployment, earlier) else "",
         owner=owner,
         writes_before=writes_before,
-        settings={setting: spec.settings.get(setting, usual)} if interrupted else {},
+        settings=settings if interrupted else {},
     )

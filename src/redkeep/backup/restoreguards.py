@@ -86,9 +86,12 @@ class Examination:
     demand: Demand = field(default_factory=Demand)
 
     async def examine(
-        self, source: Primaries, counts: KeyCounts, target: Primaries, options: RestoreOptions
+        self, source: Primaries, counts: KeyCounts, target: Primaries, options: RestoreOptions, primary: str
     ) -> None:
-        """Adds a snapshot. ``source`` has its keys under the names that they get in the target."""
+        """Adds a snapshot. ``source`` has its keys under the names that they get in the target.
+
+        ``primary`` gets all of these keys. It is empty for all snapshots, or for none.
+        """
         try:
             await map_databases(source, target, None)
         except RefusedError as error:
@@ -107,7 +110,10 @@ class Examination:
         self.memory += source.memory
         self.incoming += int(source.memory * min(1, counts.stored / max(1, sum(source.databases.values()))))
         self.demand.flushed = options.replaces_all
-        await self.demand.add(source, target, options.pattern)
+        if primary and options.replaces_all:
+            self.demand.add_whole(source, primary)
+        else:
+            await self.demand.add(source, target, options.pattern)
         if options.prefix and not options.replace:
 
             def note(difference: Difference) -> None:

@@ -110,8 +110,8 @@ class _ThisComputer:
     async def load(self) -> Copied:
         raise AssertionError("nothing is staged")
 
-    async def end_load(self) -> None:
-        pass
+    async def end_load(self) -> bool:
+        return False
 
     async def record_owner(self, owner: Owner) -> None:
         await record_owner(self.deployment, self.state, owner, "restored")

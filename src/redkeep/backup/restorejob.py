@@ -166,7 +166,7 @@ class _Host:
             binary = await binary_at(Path(request["binary"]), self._emit)
             self._part = Part(list(folders.values()), binary, self._target, self.plan.options, self._emit)
             self._stack.push_async_callback(self._part.unload)
-            return (await self._part.examine()).as_json()
+            return (await self._part.examine(request["loading"])).as_json()
 
     async def make_room(self, incoming: int, present: int) -> None:
         """Each server of this host is going to get ``incoming`` bytes of keys, and has ``present`` bytes."""
@@ -371,8 +371,8 @@ class _Hosts:
         await self._own.loading.reconnect(self._target, run_ids, self._stack)
         return Copied(sum(self._target.databases.values()))
 
-    async def end_load(self) -> None:
-        await self._team.each("end_load")
+    async def end_load(self) -> bool:
+        return all(await self._team.each("end_load"))
 
     async def record_owner(self, owner: Owner) -> None:
         text = replace(owner, restored=int(time.time())).to_json().decode()

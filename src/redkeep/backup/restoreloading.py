@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shlex
 import time
 from collections.abc import AsyncIterator
 from functools import partial
@@ -13,6 +14,7 @@ from typing import Any
 from redkeep.backup.restorefiles import AGAIN, START_SECONDS, Connect, StagedFile, remove_files
 from redkeep.backup.restorepart import Part
 from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
+from redkeep.hosts.local import LocalHost
 from redkeep.keys.direct import connect_described, primaries_described
 from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
@@ -23,7 +25,11 @@ from redkeep.wire import replies
 
 #: Whether it is a Cluster -> the setting that keeps a replica from being promoted, its value for that, and its default.
 HOLDS = {True: ("cluster-replica-no-failover", "yes", "no"), False: ("replica-priority", "0", "100")}
+#: With this setting, a replica writes its full synchronization to a file, and needs no snapshot afterwards.
+SYNC_THROUGH_FILE = ("repl-diskless-load", "disabled")
 _POLL_SECONDS = 0.1
+#: Seconds in which a replica gets its primary's FLUSHALL.
+_FLUSH_SECONDS = 5.0
 
 
 class Loading:
@@ -33,6 +39,7 @@ class Loading:
         self._request, self._emit, self._layout = request, emit, Layout(*request["layout"])
         servers = request["servers"]["servers"]
         self._servers = {name: each for name, each in servers.items() if each["host"] == request["host"]}
+        self._replicas = [name for name, each in self._servers.items() if each["role"] == "replica"]
         #: the name of a primary -> the file that it is going to load
         self._staged: dict[str, StagedFile] = {}
         self._holds = contextlib.AsyncExitStack()
@@ -69,22 +76,35 @@ class Loading:
             self._staged.popitem()[1].discard()
 
     async def hold_replicas(self) -> None:
-        for name, server in self._servers.items():
-            if server["role"] == "replica":
-                await self._holds.enter_async_context(_not_promoted(self._connect(name)))
+        for name in self._replicas:
+            await self._holds.enter_async_context(_held(self._connect(name)))
+            await becomes_true(
+                partial(_is_empty, self._connect(name)), within=_FLUSH_SECONDS, poll=_POLL_SECONDS
+            )
+        await self._note_replicas()
 
     async def load(self) -> list[str]:
         """Returns the new run IDs of this host's primaries."""
         loads = (file.load(name, self._connect(name), self._emit) for name, file in self._staged.items())
         return await asyncio.gather(*loads)
 
-    async def end_load(self) -> None:
+    async def end_load(self) -> bool:
+        """Returns whether all servers of this host have the new keys on their disks."""
         for name in self._servers:
             whole = partial(_sees_whole_cluster, self._connect(name))
             if not await becomes_true(whole, within=START_SECONDS, poll=_POLL_SECONDS):
                 raise EngineError(tr("the Cluster is not whole after the restart"), where=name, next=AGAIN)
-        await self._holds.aclose()
+        on_disk = [await _has_synchronized_through_file(self._connect(name)) for name in self._replicas]
+        await asyncio.gather(self._holds.aclose(), self._note_replicas())
         await self.unstage()
+        return all(on_disk)
+
+    async def _note_replicas(self) -> None:
+        """Runs hostscripts/keep. After a crash, that script cannot tell whether the synchronization lost writes."""
+        folders = (self._data(name).parent for name in self._replicas)
+        host = LocalHost(sudo=False)
+        with contextlib.suppress(RedkeepError):
+            await asyncio.gather(*(host.run(shlex.join([self._layout.keep, str(each)])) for each in folders))
 
     async def reconnect(self, target: Primaries, run_ids: set[str], stack: contextlib.AsyncExitStack) -> None:
         """Gives ``target`` new connections after ``load``. They close with ``stack``."""
@@ -111,19 +131,37 @@ class Loading:
 
 
 @contextlib.asynccontextmanager
-async def _not_promoted(connect: Connect) -> AsyncIterator[None]:
+async def _held(connect: Connect) -> AsyncIterator[None]:
     """Keeps an empty replica from replacing its primary while that loads. A restart of the replica ends this too."""
     async with await connect() as client:
         cluster = replies.info(await client.call("INFO", "cluster"))["cluster_enabled"] == "1"
-        setting, value, _ = HOLDS[cluster]
-        before = replies.flat_map(await client.call("CONFIG", "GET", setting))[setting]
-        await client.call("CONFIG", "SET", setting, value)
+        settings = dict([HOLDS[cluster][:2], SYNC_THROUGH_FILE])
+        before = replies.flat_map(await client.call("CONFIG", "GET", *settings))
+        await client.all([("CONFIG", "SET", *setting) for setting in settings.items()])
     try:
         yield
     finally:
         with contextlib.suppress(WireError):  # redkeep status reports such a replica
             async with await connect() as client:
-                await client.call("CONFIG", "SET", setting, before)
+                await client.all([("CONFIG", "SET", *setting) for setting in before.items()])
+
+
+async def _is_empty(connect: Connect) -> bool:
+    async with await connect() as client:
+        return not replies.info(await client.call("INFO", "keyspace"))
+
+
+async def _has_synchronized_through_file(connect: Connect) -> bool:
+    """A replica that has restarted has lost the setting."""
+    setting, value = SYNC_THROUGH_FILE
+    with contextlib.suppress(WireError):
+        async with await connect() as client:
+            current, info = await client.all([("CONFIG", "GET", setting), ("INFO", "replication")])
+        return (
+            replies.flat_map(current)[setting] == value
+            and replies.info(info).get("master_link_status") == "up"
+        )
+    return False
 
 
 async def _sees_whole_cluster(connect: Connect) -> bool:

@@ -52,15 +52,20 @@ class Part:
         #: the bytes of memory that the largest snapshot needs
         self.largest = 0
 
-    async def examine(self) -> Examination:
-        """Loads every snapshot into a temporary server, for the guards. Changes nothing in the target."""
+    async def examine(self, primaries: Mapping[str, str] | None = None) -> Examination:
+        """Loads every snapshot into a temporary server, for the guards. Changes nothing in the target.
+
+        ``primaries`` has, by the name of each snapshot, the primary that has exactly its hash slots.
+        """
+        only = self._target.nodes[0].name if len(self._target.nodes) == 1 else ""
         options, found = self._options, Examination()
         unloaded_bytes = {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in self.folders}
         for folder in self.folders:
             append_script(folder, options.match or "*", options.expired_lifetime_ms)
             async with contextlib.AsyncExitStack() as server:
                 temporary, source, counts = await server.enter_async_context(self._load(folder))
-                await found.examine(source, counts, self._target, options)
+                primary = primaries[folder.name] if primaries else only
+                await found.examine(source, counts, self._target, options, primary)
                 self.largest = max(self.largest, source.memory)
                 del unloaded_bytes[folder]
                 # Keep the server running only if enough memory remains. The other snapshots need up to three times

@@ -7,6 +7,7 @@ They run on the hosts (``restorejob.py``) or on the operator's computer (``resto
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any, Protocol
 
 from redkeep.backup.backups import Backup
@@ -60,8 +61,8 @@ class Place(Protocol):
     async def load(self) -> Copied:
         """Restarts the primaries with those files, and connects to them again."""
 
-    async def end_load(self) -> None:
-        """Waits until the nodes trust the primaries again, and then allows failovers."""
+    async def end_load(self) -> bool:
+        """Waits until the nodes trust the primaries again, and allows failovers. Returns whether all have saved the keys."""
 
     async def record_owner(self, owner: Owner) -> None:
         """Stores this record of the owner on the hosts and in the store, with the time of the restore."""
@@ -98,7 +99,8 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
     result.expired = max(0, found.counts.stored - result.keys)  # some expire during the restore
     result.revived = found.counts.expired - guards.left_out
     if not options.out:
-        await save_snapshots(target, emit)
+        if not copied.on_disk:
+            await save_snapshots(target, emit)
         differing = f"; {result.different:,} differ" if result.different else ""
         place.journal(f"restored {result.keys:,} keys ({options.pattern}) from {chosen.id}{differing}")
     if options.replaces_all:
@@ -156,7 +158,7 @@ async def _replace_all(
             copied = await _copy(target, place, result)
         await wait_for_replicas(target, replicas, emit)
         if result.loaded_files:
-            await place.end_load()
+            copied = replace(copied, on_disk=await place.end_load())
         try:
             await place.close_files(False)
         except RedkeepError as error:

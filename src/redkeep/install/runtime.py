@@ -77,7 +77,16 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
         return runtime
     try:
         await asyncio.gather(condaforge.copy(program, host, base, note), unpack(host, _packed(files), code))
-        await host.run(test, title=tr("starting Python"))
+        # The import compiles most modules, which would otherwise delay the first job by seconds.
+        warm_up = [
+            "env",
+            f"PYTHONPATH={runtime.modules}",
+            runtime.program,
+            "-P",
+            "-c",
+            "import redkeep.keys.direct",
+        ]
+        await host.run(shlex.join(warm_up), title=tr("starting Python"), timeout=300)
     except (EngineError, CommandFailed) as error:
         raise NoRuntime(error.what, where=error.where or where, next=error.next) from None
     return runtime

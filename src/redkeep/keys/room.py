@@ -67,6 +67,10 @@ class Demand:
             await target.select(target_database)
             await for_each_batch(source, measure, match)
 
+    def add_whole(self, source: Primaries, primary: str) -> None:
+        """Takes the place of ``add`` for all sources, if ``flushed`` is true and each goes to only one primary."""
+        self.written[primary] += source.memory
+
     async def require_room(self, target: Primaries, *, next: str) -> None:
         """Raises ``RefusedError`` unless the keys fit beside those that the target has."""
         await target.refresh()

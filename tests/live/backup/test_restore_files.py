@@ -114,6 +114,32 @@ def test_every_kind_of_key_comes_back_through_a_file(build, mode, count, persist
 
 
 @long
+@pytest.mark.parametrize("persistence", ["rdb", "rdb+aof"])
+def test_all_servers_crash_just_after_the_restore(persistence, tmp_path):
+    with deployed(tmp_path, VALKEY, "standalone", 2, f"replicas: 1\npersistence: {persistence}\n") as site:
+        client, servers = with_ballast(site), [site.admin(port) for port in site.servers]
+        until(lambda: sum(sizes_of(site).values()) == 4)
+        backup = site.run("backup", "now", "--json").ok().json["id"]
+        client.set("marker", "mistake")
+        assert site.run("restore", backup, "--no-safety-copy", "--yes", "--json").ok().json["loaded_files"]
+        before = [server.info() for server in servers]
+        if persistence == "rdb":
+            for server in servers:
+                assert b"backed up" in Path(server.config_get("dir")["dir"], "dump.rdb").read_bytes()
+        for info in before:
+            os.kill(info["process_id"], signal.SIGKILL)
+        for server, info in zip(servers, before, strict=True):
+            until(lambda: server.info()["run_id"] != info["run_id"], seconds=120)  # noqa: B023
+        until(lambda: any(server.info().get("master_link_status") == "up" for server in servers), seconds=120)
+        assert [server.strlen("ballast") for server in servers] == [BALLAST] * 2
+        for server in servers:  # as the timer does
+            data = Path(server.config_get("dir")["dir"])
+            subprocess.run([data.parents[1] / "bin/keep", data.parent], check=True)
+        # Without an append-only file, a crash might always have lost writes.
+        assert persistence == "rdb" or not site.run("status", "--json").json["kept"]
+
+
+@long
 def test_a_second_is_loaded_as_a_file_and_later_writes_are_backed_up(tmp_path):
     with deployed(tmp_path, VALKEY, "standalone", 1, "persistence: rdb+aof\n") as site:
         client, server = with_ballast(site), site.admin(site.port)
@@ -136,7 +162,7 @@ def test_a_second_is_loaded_as_a_file_and_later_writes_are_backed_up(tmp_path):
 
 
 @long
-@pytest.mark.parametrize("moment", ["safety backup", "restart"])
+@pytest.mark.parametrize("moment", ["safety backup", "restart", "cancel"])
 def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path):
     with deployed(tmp_path, DEBIAN, "standalone", 2, "replicas: 1\npersistence: rdb\n") as site:
         client, server = with_ballast(site), site.admin(site.port)
@@ -148,15 +174,16 @@ def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path
         command = site.run.argv("restore", backup, "--yes")
         with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
             until((data / "restore.staged").exists, seconds=120)
-            if moment == "restart":
+            if moment != "safety backup":
                 until(lambda: "bye bye" in (data / "server.log").read_text(), seconds=120)
-            os.kill(int((data.parents[1] / "jobs/restore/pid").read_text()), signal.SIGKILL)
+            job = int((data.parents[1] / "jobs/restore/pid").read_text())
+            os.kill(job, signal.SIGTERM if moment == "cancel" else signal.SIGKILL)  # as --cancel does
         assert process.returncode == 1
-        if moment != "restart":
+        if moment == "safety backup":
             server.shutdown()
         until(lambda: server.info()["run_id"] != run_id and server.ping(), seconds=60)
         assert not list(data.glob("restore.*"))
-        if moment != "restart":
+        if moment == "safety backup":
             assert client.get("marker") == b"present"
             return
         assert server.dbsize() == 2
@@ -166,5 +193,7 @@ def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path
         assert (result["loaded_files"], result["compared"]) == (False, 2)
         assert site.app(site.password(), site.port + 1).get("marker") == b"backed up"
         assert site.admin(site.port + 1).info()["slave_priority"] == 100
+        status = site.run("status", "--json").json
+        assert (status["state"], status["kept"]) == ("ok", []), status
         site.run("restore", result["kept"], "--yes").ok()
         assert client.get("marker") == b"present"
