@@ -8,18 +8,31 @@
 #include lib/asuser.sh
 PATH="$PATH:/usr/sbin:/sbin"
 
-# Keeps the newest matching lines, the client in a crash report, and the last line of a process before the next start.
-# If the argument is 1, each line begins with a time.
+# In the sections of logs, keeps the newest matching lines, the client in a crash report, and the last line of a process
+# before the next start. In a journal, each line begins with a time. One awk reads all logs, because its start takes
+# longer than most of them, and a host can have hundreds.
 filter() {
-    awk -v life="$LIFE|$OF_UNIT" -v other="$OTHER" -v timed="${1:-0}" '
+    awk -v life="$LIFE|$OF_UNIT" -v other="$OTHER" -v mark="$MARK" '
         function keep(list, n, number, text) { list[n] = number " " substr(text, 1, 1500); delete list[n - 1000] }
+        function print_kept(  i) {
+            for (i in lives) print lives[i]
+            for (i in others) print others[i]
+            split("", lives); split("", others); l = o = before = client = 0
+        }
+        index($0, mark) == 1 {
+            print_kept(); print
+            timed = index($0, mark "journal ") == 1; is_log = timed || index($0, mark "log ") == 1
+            next
+        }
+        $0 == "" { next }
+        !is_log { print; next }
         { line = timed ? substr($0, index($0, " ") + 1) : $0 }
-        line ~ /just started/ && before { keep(lives, ++l, before, last); before = 0 }
+        before && line ~ /just started/ { keep(lives, ++l, before, last); before = 0 }
         line ~ life || client { keep(lives, ++l, NR, $0); client = before = 0; next }
         line ~ /CURRENT CLIENT INFO/ { client = 1 }
         line ~ other { keep(others, ++o, NR, $0); before = 0; next }
         line ~ /^[0-9]+:[MSX] / && line !~ /oO0O|WARNING|upervis|systemd/ { before = NR; last = $0 }
-        END { for (i in lives) print lives[i]; for (i in others) print others[i] }'
+        END { print_kept() }'
 }
 
 # journal UNIT: "-o short-unix" would do, but systemd 219 lacks it.
@@ -27,14 +40,15 @@ journal() {
     journalctl -q --no-pager -o export --since="@$SINCE" --unit="$1" 2>/dev/null | awk '
         /^__REALTIME_TIMESTAMP=/ { time = substr($0, 22, length($0) - 27) "." substr($0, length($0) - 5) }
         /^MESSAGE=/ { message = substr($0, 9) }
-        /^$/ { print time, message; message = "" }' | filter 1
+        /^$/ { print time, message; message = "" }'
 }
 
 # log_file NAME FILE: also reads the file that logrotate made last, unless that is compressed.
 log_file() {
     [ -f "$2" ] && [ -r "$2" ] || return 1
     echo "${MARK}log $1"
-    for f in "$2.1" "$2"; do [ ! -f "$f" ] || as_user "$SERVER_USER" tail -c "$TAIL_BYTES" "$f"; done 2>/dev/null | filter
+    for f in "$2.1" "$2"; do [ ! -f "$f" ] || as_user "$SERVER_USER" tail -c "$TAIL_BYTES" "$f"; done 2>/dev/null
+    echo # the last line might lack its end
 }
 
 unit() { # NAME UNIT
@@ -51,7 +65,8 @@ standard_output() {
     for tool in ${id:+docker podman}; do
         if command -v "$tool" >/dev/null 2>&1 && $tool inspect "$id" >/dev/null 2>&1; then
             echo "${MARK}log $1"
-            $tool logs --tail 20000 "$id" 2>&1 | filter
+            $tool logs --tail 20000 "$id" 2>&1
+            echo
             return
         fi
     done
@@ -63,20 +78,22 @@ dmesg 2>/dev/null | grep -a 'Killed process' | tail -n 100
 if [ -n "$BASE" ]; then
     echo "${MARK}drills"
     tail -n 200 "$BASE/drills" 2>/dev/null
+fi
+{
     for data in "$BASE"/*[0-9]/data; do
         folder=${data%/data} && folder=${folder##*/}
-        [ -d "$data" ] || continue
+        [ -n "$BASE" ] && [ -d "$data" ] || continue
         log_file "${folder#sentinel-}" "$data/server.log"
         log_file "${folder#sentinel-}" "$data/supervisor.log" || unit "${folder#sentinel-}" "redkeep-$NAME-$folder.service"
     done
-fi
-while [ $# -ge 4 ]; do
-    unit "$1" "$2"
-    if [ -n "$3" ]; then
-        { [ -n "$4" ] && log_file "$1" "/proc/$4/root$3"; } || log_file "$1" "$3"
-    elif [ -n "$4" ]; then
-        standard_output "$1" "$4"
-    fi
-    shift 4
-done
+    while [ $# -ge 4 ]; do
+        unit "$1" "$2"
+        if [ -n "$3" ]; then
+            { [ -n "$4" ] && log_file "$1" "/proc/$4/root$3"; } || log_file "$1" "$3"
+        elif [ -n "$4" ]; then
+            standard_output "$1" "$4"
+        fi
+        shift 4
+    done
+} | filter
 exit 0
