@@ -25,8 +25,9 @@ _CORE_OPERATIONS = 80_000
 SNAPSHOT_RATE = 100e6
 #: Bytes per second that one host is assumed to read from the backup store.
 STORE_RATE = 100e6
-#: How fast one shard is loaded, copied and compared: the rate of "Backups and restores" in docs/measurements.md.
-_RESTORED_KEYS_PER_SECOND, _RESTORED_BYTES_PER_SECOND = 20_000, 20e6
+#: Bytes per second at which one host verifies and loads a shard, and the seconds that any restore needs. These are from
+#: ``python -m bench.restoregrowth``, in "Backups and restores" of docs/measurements.md.
+_RESTORE_RATE, _RESTORE_START_SECONDS = 30e6, 5
 #: Default hard and soft ``client-output-buffer-limit`` of a replica. Above a limit, a full synchronization restarts.
 _HARD_LIMIT_BYTES, _SOFT_LIMIT_BYTES = 256 * _MIB, 64 * _MIB
 _DEFAULT_MAXCLIENTS = 10_000
@@ -100,11 +101,11 @@ class HostLayout(Value):
         """Bytes of disk that one host needs when its memory is full: for each server, an old and a new snapshot."""
         return MIN_DISK_BYTES + 2 * self.maxmemory * (2 if self.mode == "cluster" else 1)
 
-    def restore_seconds(self, keys: int) -> float:
-        """Estimates a restore of this number of keys into empty servers. All shards are restored at the same time."""
-        shard_keys = keys / (self.hosts if self.mode == "cluster" else 1)
-        copying = max(shard_keys / _RESTORED_KEYS_PER_SECOND, self.data / _RESTORED_BYTES_PER_SECOND)
-        return self.data / STORE_RATE + copying
+    @property
+    def restore_seconds(self) -> float:
+        """Estimates a restore into empty servers of the same shape. All shards are restored at the same time."""
+        rates = (STORE_RATE, _RESTORE_RATE, *[SNAPSHOT_RATE] * (self.mode != "standalone"))
+        return _RESTORE_START_SECONDS + sum(self.data / rate for rate in rates)
 
     @property
     def price(self) -> float | None:

@@ -61,7 +61,7 @@ class SizingResult(Value):
                     "settings": o.settings,
                     "data_bytes_per_node": o.data,
                     "memory_bytes_per_server": o.memory,
-                    "restore_seconds": math.ceil(o.restore_seconds(self.demand.keys)),
+                    "restore_seconds": math.ceil(o.restore_seconds),
                     "grows": {
                         _JSON_NAMES.get(name, name): round(factor, 2)
                         for name, factor in o.limits

@@ -259,14 +259,14 @@ def _text(result: SizingResult) -> str:
             duration=duration(seconds),
         )
         lines.append(wrapped(slow_copy))
-    restore = duration(max(10, math.ceil(best.restore_seconds(demand.keys))))
-    lines.append(
-        tr(
-            "A restore takes about {restore}, if each host reads {rate:.0f} MB/s from the store.",
-            restore=restore,
-            rate=STORE_RATE / 1e6,
-        )
+    restore = duration(max(10, math.ceil(best.restore_seconds)))
+    restore = tr(
+        "With the first layout, a restore takes about {restore}, if each host reads {rate:.0f} MB/s from the store. "
+        "If the servers have keys, add the time of a backup.",
+        restore=restore,
+        rate=STORE_RATE / 1e6,
     )
+    lines.append(wrapped(restore))
     if not priced:
         lines.append(tr("Prices are not known. Add yours with --import FILE (docs/size.md)."))
     return joined("\n", lines)
