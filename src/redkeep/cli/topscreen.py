@@ -140,8 +140,13 @@ def _accounts(report: TopReport, limit: int) -> list[str]:
         )
         for a in report.accounts
     ]
-    calls = tr("calls/s") if any(row[1] for row in rows) else ""
-    return _table((tr("ACCOUNTS"), calls, tr("open"), tr("active"), tr("last")), rows, limit, left=(0, 4))
+    calls = tr_in("column", "calls/s") if any(row[1] for row in rows) else ""
+    return _table(
+        (tr("ACCOUNTS"), calls, tr_in("column", "open"), tr_in("column", "active"), tr_in("column", "last")),
+        rows,
+        limit,
+        left=(0, 4),
+    )
 
 
 def _clients(report: TopReport, limit: int) -> list[str]:
