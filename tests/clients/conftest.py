@@ -14,23 +14,29 @@ import pytest
 
 from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram
 from redkeep.drill.clientwatch import RunningClient, run_client
-from tests.clients.stage import Mode, Stage, staged, until
+from tests.clients.stage import VARIANTS, Mode, Stage, staged, until
 
 
 # With package scope, pytest tests all faults on one deployment before it creates the next deployment.
 @pytest.fixture(
-    scope="package", params=["cluster", "sentinel-tls", pytest.param("sentinel", marks=pytest.mark.long)]
+    scope="package",
+    params=[
+        "cluster",
+        "sentinel-tls",
+        *(pytest.param(k, marks=pytest.mark.long) for k in ("sentinel", "sentinel-account")),
+    ],
 )
 def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
-    mode, _, tls = request.param.partition("-")
-    with staged(cast(Mode, mode), tmp_path_factory.mktemp(mode), "tls: true\n" if tls else "") as deployment:
+    mode, _, variant = request.param.partition("-")
+    with staged(cast(Mode, mode), tmp_path_factory.mktemp(mode), VARIANTS[variant]) as deployment:
         yield deployment
 
 
 @pytest.fixture(scope="package")
 def commands(stage: Stage, tmp_path_factory: pytest.TempPathFactory) -> dict[str, BuiltProgram]:
     folder = tmp_path_factory.mktemp("programs")
-    return {p.name: p.build(stage.printed(p.name), folder / p.name) for p in PROGRAMS if not p.missing()}
+    usable = [p for p in PROGRAMS if not p.missing() and stage.suits(p.name)]
+    return {p.name: p.build(stage.printed(p.name), folder / p.name) for p in usable}
 
 
 @pytest.fixture(scope="package")

@@ -13,6 +13,7 @@ from typing import Any, Literal
 from redis import Redis
 from redis.exceptions import RedisError
 
+from redkeep.clients.libraries import find
 from redkeep.model.slots import key_slot
 from tests.cli import Redkeep
 from tests.ports import free_block
@@ -35,6 +36,12 @@ failover: fast
 crash_failover: false
 drills: allowed
 """
+#: ``url`` and ``client`` choose the only account. A library that omits its name or its database is refused.
+VARIANTS = {
+    "": "",
+    "tls": "tls: true\n",
+    "account": "application: {enabled: false}\naccounts: {shop: {database: 2}}\n",
+}
 
 
 class Stage:
@@ -59,6 +66,9 @@ class Stage:
         endpoints = [(e["kind"], e["address"].rpartition(":")) for e in applied["endpoints"]]
         self.nodes = [(host, int(port)) for kind, (host, _, port) in endpoints if kind == "server"]
         self.sentinels = [f"{host}:{port}" for kind, (host, _, port) in endpoints if kind == "sentinel"]
+
+    def suits(self, library: str) -> bool:
+        return find(library).sends_user_name or "accounts:" not in self.run.file.read_text()
 
     def printed(self, library: str) -> dict[str, str]:
         """Returns the files that ``redkeep client`` prints for the library."""

@@ -43,7 +43,9 @@ def recovery(request: pytest.FixtureRequest, stage: Stage, programs: list[Runnin
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda p: p.name)
-def test_writes_come_back_after_a_failover(recovery: Recovery, program: ClientProgram) -> None:
+def test_writes_come_back_after_a_failover(recovery: Recovery, stage: Stage, program: ClientProgram) -> None:
+    if not stage.suits(program.name):
+        pytest.skip("cannot send a user name")
     if reason := program.missing():
         pytest.skip(reason)
     assert recovery.problems[program.name] is None

@@ -24,7 +24,7 @@ import pytest
 
 from redkeep.clients.libraries import find
 from redkeep.drill.clientprograms import cache_folder
-from tests.clients.stage import Mode, Stage, staged, until
+from tests.clients.stage import VARIANTS, Mode, Stage, staged, until
 
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
@@ -185,7 +185,15 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[RunningPro
 
 
 @pytest.mark.parametrize(
-    "kind", ["sentinel-tls", "cluster", pytest.param("standalone", marks=pytest.mark.long)]
+    "kind",
+    [
+        "sentinel-tls",
+        "cluster",
+        *(
+            pytest.param(k, marks=pytest.mark.long)
+            for k in ("standalone", "sentinel-account", "standalone-account")
+        ),
+    ],
 )
 @pytest.mark.parametrize(
     "projects",
@@ -194,15 +202,15 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[RunningPro
 )
 def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
     """All projects share one deployment and one failover, because deploying and failing over are slow."""
-    mode, _, tls = kind.partition("-")
+    mode, _, variant = kind.partition("-")
     available = [
         p for p in projects if not p.missing() and mode not in find(p.library or p.name).unsupported_modes
     ]
-    with staged(cast(Mode, mode), tmp_path, "tls: true\n" if tls else "") as stage, ExitStack() as stack:
+    with staged(cast(Mode, mode), tmp_path, VARIANTS[variant]) as stage, ExitStack() as stack:
         programs, greetings = dict[str, RunningProgram](), dict[str, str]()
         # Start the programs one at a time. Clearing a cache deletes the keys of all programs, and compiling the next
         # program leaves no CPU time for the first connection of this one.
-        for p in available:
+        for p in (p for p in available if stage.suits(p.library or p.name)):
             programs[p.name] = stack.enter_context(running(p, stage, tmp_path / p.name))
             greetings[p.name] = programs[p.name].hello()
         assert greetings == dict.fromkeys(programs, "hello 0")

@@ -374,3 +374,39 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
 
 def _assert_ok(status: Any) -> None:
     assert status["state"] == "ok", status
+
+
+@pytest.mark.long
+def test_users_become_accounts_and_outlive_redkeep(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
+    post = BlogPost(lab, "redis")
+    users = "user shop on >shop-pw ~shop:* +@all\\nuser exporter on >exporter-pw +info +config|get\\n"
+    lab.exec("a11", f"printf '{users}' >>/etc/redis/redis.conf")
+    post.set_up_server("a11")
+    old = OldServers(post, Site.at(lab, tmp_path))
+    eventually(lambda: old.write_keys(10))
+    old.write_file(f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379")
+    run = old.site.run
+    planned = run("plan", "--json", env=PASSWORD).ok().json
+    assert any(line.startswith("the account shop loses these commands") for line in planned["applications"])
+    assert any(line.startswith("the user exporter stays as it is") for line in planned["notes"])
+
+    def check_users() -> None:
+        address = lab["a11"].public
+        with lab.inside("cli"), Redis(address, username="shop", password="shop-pw") as shop:
+            assert shop.set("shop:1", "x")
+            with pytest.raises(NoPermissionError):
+                shop.flushall()
+        with lab.inside("cli"), Redis(address, username="exporter", password="exporter-pw") as exporter:
+            assert exporter.config_get("port")
+
+    run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
+    check_users()
+    run.write(run.file.read_text() + "application: {enabled: false}\n")
+    run("apply", "--yes", "--applications-ready").ok()
+    run("release", "--yes").ok()
+    lab.exec("a11", "systemctl restart redkeep-main-6379")
+    eventually(check_users)
+    assert run("status", "--allow-clear-text", "--json").json["state"] == "ok"
+    run("apply", "--yes").ok()
+    check_users()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import itertools
 import shutil
@@ -9,10 +10,15 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import redis
 
+from redkeep.errors import EngineError
+from redkeep.hosts.local import LocalHost
+from redkeep.planning.hostfiles.acl import ACCOUNT_MARK
+from redkeep.run.steps.validate import validate_accounts
 from tests.cli import Redkeep
 from tests.live.everykind.engines import BUILDS, DEBIAN, REDIS_6_2, VALKEY
 from tests.live.servers import running, until
@@ -92,9 +98,9 @@ def test_life_of_an_account(site: Site, tmp_path: Path) -> None:
     assert "the account shop was denied keys outside its patterns: other" in findings
     assert "shop" in [row["name"] for row in site.run("top", "--once", "--json").ok().json["accounts"]]
 
-    # A second computer rotates the password.
+    # A second computer, which lacks the variable REPORTS, rotates the password.
     shutil.copy(site.run.file, tmp_path)
-    second = Redkeep(tmp_path, environment=site.run.environment)
+    second = Redkeep(tmp_path, environment={"HOME": str(site.run.folder)})
     assert "redkeep url --account shop --reveal" in second("rotate", "--account", "shop", "--yes").ok().text
     new = password_of(site, "shop")
     nodes = [*site.servers, *site.sentinels]
@@ -192,6 +198,7 @@ user replicator on >repl-pw +psync +replconf +ping
 """
 
 
+@pytest.mark.long
 def test_migrate_keeps_the_passwords_of_old_users(tmp_path: Path) -> None:
     with running(DEBIAN.binary, tmp_path / "old", OLD_USERS) as old:
         old.client().mset({"shop:1": "x", "a:1": "y", "b:1": "z"})
@@ -221,6 +228,20 @@ def test_migrate_keeps_the_passwords_of_old_users(tmp_path: Path) -> None:
                 with pytest.raises(redis.exceptions.NoPermissionError):
                     client.execute_command(*command.split())
             site.run("migrate", "--finish", *READY).ok()
+
+
+@pytest.mark.parametrize("build", BUILDS, ids=str)
+def test_the_installed_server_reads_the_accounts_first(build) -> None:
+    """No valid file has a command that these builds lack, so the test makes the lines."""
+    layout = SimpleNamespace(user="")
+    context = SimpleNamespace(fleet=SimpleNamespace(layout=layout), host=lambda _: LocalHost(sudo=False))
+    good, bad = (f"user {name} reset on {ACCOUNT_MARK}{'0' * 32} +{name}" for name in ("get", "absent"))
+    node = SimpleNamespace(acl=[good], command=[build.binary.path], host="local", engine=build.binary.engine)
+    asyncio.run(validate_accounts(context, node))
+    node.acl.append(bad)
+    with pytest.raises(EngineError, match=r"refuses the rules of an account: .*Unknown command") as refusal:
+        asyncio.run(validate_accounts(context, node))
+    assert refusal.value.where == "accounts.absent, tried on local"
 
 
 def test_init_from_writes_accounts(tmp_path: Path) -> None:

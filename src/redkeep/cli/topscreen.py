@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 #: The maximum number of rows of each table.
 _ROWS = 8
-_COMMANDS, _CLIENTS, _SERVERS = tr("COMMANDS"), tr("CLIENTS"), tr("SERVERS")
+_COMMANDS, _ACCOUNTS, _CLIENTS, _SERVERS = tr("COMMANDS"), tr("ACCOUNTS"), tr("CLIENTS"), tr("SERVERS")
 _HOT_KEYS, _LARGE_KEYS = tr("HOT KEYS"), tr("LARGE KEYS IN USE")
 
 
@@ -142,7 +142,7 @@ def _accounts(report: TopReport, limit: int) -> list[str]:
     ]
     calls = tr_in("column", "calls/s") if any(row[1] for row in rows) else ""
     return _table(
-        (tr("ACCOUNTS"), calls, tr_in("column", "open"), tr_in("column", "active"), tr_in("column", "last")),
+        (_ACCOUNTS, calls, tr_in("column", "open"), tr_in("column", "active"), tr_in("column", "last")),
         rows,
         limit,
         left=(0, 4),
@@ -248,7 +248,7 @@ async def show_live(reports: AsyncIterator[TopReport | RedkeepError]) -> str:
     from rich.text import Text
 
     console, last = Console(highlight=False), ""
-    titles = "|".join(map(translated, (_COMMANDS, _HOT_KEYS, _LARGE_KEYS, _CLIENTS, _SERVERS)))
+    titles = "|".join(map(translated, (_COMMANDS, _HOT_KEYS, _LARGE_KEYS, _ACCOUNTS, _CLIENTS, _SERVERS)))
 
     async def show_all() -> None:
         nonlocal last

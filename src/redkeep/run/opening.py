@@ -16,6 +16,7 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.migrateadvice import migrate_instead, source_url
+from redkeep.planning.hostfiles.acl import account_role
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
@@ -47,6 +48,7 @@ async def open_deployment(
     base: str | None = None,
     adopt: str | None = None,
     proxies: bool = False,
+    reads_accounts: bool = False,
 ) -> AsyncIterator[Deployment]:
     """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
@@ -57,6 +59,9 @@ async def open_deployment(
     hand, pass its application password as ``adopt``. With ``proxies``, the application hosts of ``endpoint`` are
     observed too.
 
+    Only with ``reads_accounts`` are the passwords of accounts read from their sources. Redkeep does not log in with them,
+    so other commands must work without them.
+
     Raises ``NewerRecord`` or ``DamagedRecord``; see ``state/hostrecords.py``.
     """
     refuse_adopted(spec, file)
@@ -64,7 +69,7 @@ async def open_deployment(
     async with contextlib.AsyncExitStack() as stack:
         if sessions is not None:
             stack.push_async_callback(sessions.close)
-        external = read_external(spec.passwords, str(file), spec.accounts)
+        external = read_external(spec.passwords, str(file), spec.accounts if reads_accounts else {})
         # remote hosts need systemd; on this computer it is optional
         systemd = not spec.is_local or (
             base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240 - /run is in memory
@@ -101,6 +106,8 @@ async def open_deployment(
         save_state = save_state and stored is not None
         secrets_file = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)
         secrets_file = with_accounts(secrets_file, spec.accounts, external)
+        for role in (account_role(name) for name, account in spec.accounts.items() if account.password):
+            external.setdefault(role, secrets_file.passwords[role])
         secrets_file = with_external_passwords(secrets_file, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")

@@ -139,6 +139,7 @@ async def apply(
             base=base,
             adopt=adopt,
             proxies=True,
+            reads_accounts=True,
         ) as deployment,
         contact_removed(deployment) as removed_hosts,
     ):

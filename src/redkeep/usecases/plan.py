@@ -123,7 +123,7 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
     """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step."""
     async with (
         open_deployment(
-            spec, file, save_state=False, approve=approve, adopt=adopt, proxies=True
+            spec, file, save_state=False, approve=approve, adopt=adopt, proxies=True, reads_accounts=True
         ) as deployment,
         contact_removed(deployment) as removed,
     ):

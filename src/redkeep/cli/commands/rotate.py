@@ -58,11 +58,11 @@ def rotate(
         yes=yes,
         applications_ready=applications_ready,
     )
-    show(result, json, _text)
+    show(result, json, lambda rotated: _text(rotated, default_on=spec.application.enabled))
     return 0 if result.ok else 1
 
 
-def _text(result: RotateResult) -> str:
+def _text(result: RotateResult, *, default_on: bool) -> str:
     if failed := [c.failure for c in result.checks if not c.ok]:
         return tr(
             "The rotation is not complete on these nodes:\n{problems}\n"
@@ -78,7 +78,8 @@ def _text(result: RotateResult) -> str:
     lines = [tr("replaced in {seconds:.1f} s: {names}", seconds=result.seconds, names=result.names)]
     if result.waiting:
         lines.append(tr("Now give all applications:"))
-        lines += [tr("  - the new password: redkeep url --reveal")] if "app" in result.waiting else []
+        if "app" in result.waiting and default_on:
+            lines.append(tr("  - the new password: redkeep url --reveal"))
         lines += [
             tr("  - the new password of {name}: redkeep url --account {name} --reveal", name=name)
             for name in result.accounts

@@ -164,7 +164,10 @@ def _refused_accounts(checkup: Checkup, accounts: Mapping[str, Account]) -> Iter
             clients=clients,
             minutes=minutes,
         )
-        yield FindingDraft("deployment", evidence, _account_fix(name, accounts[name], reason, words))
+        # The report folds many findings with one reason, which would hide all accounts but the first.
+        why = tr("The application with the account {name} got an error (NOPERM).", name=name)
+        fix = _account_fix(name, accounts[name], reason, words)
+        yield FindingDraft(tr("account {name}", name=name), evidence, fix, why)
 
 
 def _is_still_refused(denial: AclLogEntry, account: Account, user: AclUser | None) -> bool:

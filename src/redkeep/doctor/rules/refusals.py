@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import explain_command, set_and_save
 from redkeep.doctor.rulehelpers.droppedclients import dropped_clients
+from redkeep.doctor.rulehelpers.logins import acl_users
 from redkeep.doctor.rulehelpers.risingerrors import rising_evidence
 from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
@@ -235,6 +236,11 @@ def _wrong_passwords(node: Node) -> Iterator[FindingDraft]:
         return
     last = min(logins, key=lambda login: login.seconds_ago)
     fix = tr("give the application at {host} the password of the user {user}", host=last.host, user=last.user)
+    if (users := acl_users(node)) and not (last.user in users and users[last.user].on):
+        fix = tr(
+            "that user is switched off, or does not exist: give the application at {host} another",
+            host=last.host,
+        )
     if last.user in (REPLICATION, SENTINEL, GATE):
         fix = tr(
             "find out what connects from {host}. Ignore this if that host was removed or repaired just now",
