@@ -10,7 +10,8 @@ from redkeep.messages import joined, tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import optional
 from redkeep.model.deploymentfile.editing import Entry
-from redkeep.planning.hostfiles.acl import acl_changes, digest, is_account
+from redkeep.planning.accountrights import Rights
+from redkeep.planning.hostfiles.acl import APP, acl_changes, digest, is_account
 from redkeep.planning.oldservers.users import old_users
 from redkeep.wire import replies
 
@@ -31,7 +32,13 @@ async def missing_logins(sides: Sides) -> list[tuple[str, str, Entry]]:
 
 def _missing_logins(sides: Sides, lines: list[str]) -> Iterator[tuple[str, str, Entry]]:
     spec, passwords = sides.deployment.spec, sides.deployment.secrets.accounts
+    usable = {user.name for user in map(Rights.of, lines) if user.on}
+    enabled = {APP: spec.application.enabled} | {name: each.enabled for name, each in spec.accounts.items()}
+    for name in sorted(name for name in usable if not enabled.get(name, True)):
+        yield name, tr("the deployment file switches it off"), ((), "")
     for user in old_users(lines, sides.old.engine, sides.new.engine, sentinels=spec.mode == "sentinel"):
+        if user.name not in usable:
+            continue
         if account := spec.accounts.get(user.name):
             own = digest(passwords[user.name])
             if other := [each for each in user.hashes if each not in (own, *account.password_sha256)]:

@@ -90,6 +90,8 @@ def _describe(account: Account, engine: Engine) -> str:
         if account.read_only
         else tr("reads and writes the keys {keys}.", keys=keys)
     ]
+    if prefix := next((pattern for pattern in account.keys if pattern.endswith(":")), ""):
+        parts.append(tr("{prefix} is one key: for all that start so, write {prefix}*.", prefix=prefix))
     parts += [] if account.database is None else [tr("Database: {database}.", database=account.database)]
     parts.append(tr("Channels: {channels}.", channels=channels))
     if account.deny:

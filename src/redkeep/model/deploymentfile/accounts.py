@@ -63,6 +63,9 @@ def check_pattern(pattern: str) -> str:
             "write a pattern such as shop:*. In place of a space or a control character, write ? for each byte"
         )
         raise BadValue(tr("not a valid pattern: {pattern!r}", pattern=pattern[:80]), hint)
+    if pattern.endswith("＊"):
+        hint = tr("write the ASCII character *, which stands for any text")
+        raise BadValue(tr("not a valid pattern: {pattern!r}", pattern=pattern[:80]), hint)
     if pattern[0] in "~&" or re.match("%[RW]+~", pattern):
         hint = tr("write only the pattern, such as shop:*. If names really start so, put a backslash first")
         raise BadValue(tr("this is an ACL rule, not a pattern: {pattern}", pattern=pattern[:80]), hint)

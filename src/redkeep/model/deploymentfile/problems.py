@@ -106,6 +106,8 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
 
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
+    if path == ("accounts",):
+        return 'accounts: {NAME: {keys: ["PREFIX:*"]}}'
     if path and path[0] != _SECRET_KEY and isinstance(value, str):
         if kind == "int_type" and (number := _REJECTED_NUMBER.fullmatch(value)):
             return tr("{number} without leading zeros", number=number[1].replace("_", ""))

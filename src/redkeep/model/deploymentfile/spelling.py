@@ -25,6 +25,8 @@ from redkeep.model.typedtext import parse_number, plain, unquoted, yes_or_no
 _SWITCHES = {"true": "yes", "on": "yes", "false": "no", "off": "no"}
 #: The server settings whose value is free text.
 _TEXT_SETTINGS = ("proc-title-template", "syslog-ident", "availability-zone")
+#: A pattern may contain a comma, and splitting ``a,*`` would give an account all keys.
+_BETWEEN_PATTERNS = re.compile(r"(?<=.\*)[,，、]|[,，、]\s")
 
 
 def respell(document: Document) -> Any:
@@ -45,8 +47,8 @@ class _Speller:
             return None
         if get_origin(kind) is tuple:
             if isinstance(value, str):  # one item, or several with commas, without brackets
-                text = value if path[-1] in FREE_TEXT else plain(value)
-                value = tuple(filter(None, map(str.strip, text.split(",")))) or value
+                items = _BETWEEN_PATTERNS.split(value) if path[-1] in FREE_TEXT else plain(value).split(",")
+                value = tuple(filter(None, map(str.strip, items))) or value
             elif isinstance(value, dict) and value:
                 return (self.value(value, get_args(kind)[0], (*path, 0), typed_path),)
             if not isinstance(value, tuple):
