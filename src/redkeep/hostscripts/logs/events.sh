@@ -82,7 +82,7 @@ fi
 {
     for data in "$BASE"/*[0-9]/data; do
         folder=${data%/data} && folder=${folder##*/}
-        [ -n "$BASE" ] && [ -d "$data" ] || continue
+        if [ -z "$BASE" ] || [ ! -d "$data" ]; then continue; fi
         log_file "${folder#sentinel-}" "$data/server.log"
         log_file "${folder#sentinel-}" "$data/supervisor.log" || unit "${folder#sentinel-}" "redkeep-$NAME-$folder.service"
     done
