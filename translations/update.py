@@ -15,6 +15,7 @@ from translations.build import ROOT, SOURCE, compile_catalogue
 
 from redkeep.cli.commandline import NAMES, app
 from redkeep.cli.translatedhelp import EXAMPLE, paragraphs
+from redkeep.clients.comments import comments
 
 PACKAGE = ROOT / "src/redkeep"
 #: Function -> the number of its first arguments that are texts.
@@ -36,6 +37,10 @@ def source_texts() -> Catalog:
             template = tuple(forms) if name == "trn" else forms[-1]
             context = forms[0] if name == "tr_in" else None
             texts.add(template, locations=[(str(path.relative_to(PACKAGE)), None)], context=context)
+    for path in sorted((PACKAGE / "clients/templates").rglob("*.txt")):
+        for text in comments(path.read_text(encoding="utf-8")):
+            if not text.lstrip().startswith("cargo "):  # a command
+                texts.add(text.strip(), locations=[("clients/templates", None)])
     root: Any = typer.main.get_command(app)
     for name in NAMES:
         root.get_command(None, name)

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from importlib.resources import files
 from typing import Any
 from urllib.parse import quote
 
+from redkeep.clients.comments import with_translated_comments
 from redkeep.clients.libraries import PASSWORD_VARIABLE, Library
 from redkeep.clients.template import render
 from redkeep.errors import UsageError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr, tr_in, with_translation
+from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.translation import translated
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
@@ -68,13 +71,24 @@ def settings(library: Library, details: ConnectionDetails) -> tuple[SettingsFile
         hint = tr("use the user default, or update the library")
         raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
     values = _values(library, details)
-    return tuple(SettingsFile(name, render(_template(file), values)) for name, file in library.files.items())
+    return tuple(SettingsFile(name, _render(file, values)) for name, file in library.files.items())
 
 
-def _template(name: str) -> str:
+def _render(file: str, values: dict[str, Any]) -> str:
+    """Returns the English text. The terminal shows it with comments in its own language."""
+    text = render(_template(file), values)
+    if language() == ENGLISH:
+        return text
+    values = {**values, **{name: translated(values[name]) for name in ("tested", "no_failover")}}
+    return with_translation(text, render(_template(file, with_translated_comments), values).strip())
+
+
+def _template(name: str, edit: Callable[[str], str] = str) -> str:
     """Reads a template, and replaces each line ``%% include NAME`` with ``templates/shared/NAME.txt``."""
     text = files("redkeep.clients").joinpath("templates", name).read_text(encoding="utf-8")
-    return re.sub(r"(?m)^%% include (\S+)\n", lambda match: _template(f"shared/{match[1]}.txt"), text)
+    return re.sub(
+        r"(?m)^%% include (\S+)\n", lambda match: _template(f"shared/{match[1]}.txt", edit), edit(text)
+    )
 
 
 def quoted(password: str, library: Library) -> str:
@@ -98,12 +112,16 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
                 ),
             )
         password = quoted(details.password, library)
-    untested = "NOT TESTED: this library cannot run in Redkeep's test environment."
+    untested = tr("NOT TESTED: this library cannot run in Redkeep's test environment.")
+    # "A with B and C", "A of npm"
+    versions = re.split("( with | and | of )", library.tested_with)
+    versions[1::2] = [tr_in("versions", word) for word in versions[1::2]]
+    tested = tr("Tested with {versions}.", versions=joined("", versions)) if library.tested_with else untested
     password_in_variable = details.needs_password and details.password is None
     return {
         "deployment": details.deployment,
         "library": library.name,
-        "tested": f"Tested with {library.tested_with}." if library.tested_with else untested,
+        "tested": tested,
         "comment": {"python": "#", "ruby": "#", "spring": "#", "rust": "//!"}.get(library.language, "//"),
         "package": "com.example.demo",
         "rustls": ",tls-rustls" if details.ca else "",
@@ -112,7 +130,9 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
         "cluster": details.mode == "cluster",
         "sentinel": details.mode == "sentinel",
         "standalone": details.mode == "standalone",
-        "no_failover": "The endpoint follows a failover" if details.is_endpoint else "No automatic failover",
+        "no_failover": tr("The endpoint follows a failover")
+        if details.is_endpoint
+        else tr("No automatic failover"),
         "tls": bool(details.ca),
         "login": details.needs_password,
         "account": details.account,

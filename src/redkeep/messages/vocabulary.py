@@ -219,3 +219,12 @@ tr("{name}: none on the old server, {new} here ({effect})")
 tr("{name}: {old} on the old server, none here ({effect})")
 tr("{name}: unusable on the old server, usable here ({effect})")
 tr("{key}: missing")
+
+# Texts of clients/libraries.toml.
+tr_in("versions", "with")
+tr_in("versions", "and")
+tr_in("versions", "of")
+tr("Spring Boot 3.2 to 4 (Spring Data Redis, Lettuce)")
+tr("Spring Boot 2.1 to 2.7 (Spring Data Redis, Lettuce)")
+tr("Django's cache (Python)")
+tr("aiocache and redis.asyncio (Python)")

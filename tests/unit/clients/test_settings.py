@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import re
 from itertools import product
+from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from redkeep.clients import comments
 from redkeep.clients.libraries import LIBRARIES, Library, find
 from redkeep.clients.settings import ConnectionDetails, quoted, settings
 from redkeep.clients.template import render
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError
+from redkeep.messages.translation import translated
 from redkeep.model.timing import timing_of
 from redkeep.model.topology import Address
 
@@ -133,3 +136,15 @@ def test_unknown_name_in_a_template_is_an_error() -> None:
 def test_cluster_output_does_not_mention_sentinel_settings() -> None:
     text = settings(find("lettuce"), details("cluster"))[0].text
     assert not re.search("Sentinel(?!s use)", text)
+
+
+def test_translations_change_only_comments(monkeypatch):
+    monkeypatch.setattr(comments, "translated", lambda text: translated(text, "zh"))
+    for path in Path(comments.__file__).with_name("templates").rglob("*.txt"):
+        english = path.read_text()
+        chinese = comments.with_translated_comments(english)
+        assert comments._COMMENT.sub("", chinese) == comments._COMMENT.sub("", english), path
+        assert set(re.findall(r"\{\{\w+\}\}|%% .*", chinese)) == set(
+            re.findall(r"\{\{\w+\}\}|%% .*", english)
+        ), path
+        assert " the " not in chinese, path

@@ -10,7 +10,8 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption, JsonOption
 from redkeep.cli.output import err, show
 from redkeep.cli.running import run
-from redkeep.messages import joined
+from redkeep.messages import joined, tr
+from redkeep.messages.translation import translated
 
 if TYPE_CHECKING:
     from redkeep.usecases.client import ClientSettings
@@ -45,7 +46,7 @@ def client(
     from redkeep.usecases.client import libraries
 
     if name is None:
-        lines = [f"{lib['name']:<17}{lib['title']}" + lib["limits"] for lib in libraries()]
+        lines = [f"{lib['name']:<17}" + tr(lib["title"]) + lib["limits"] for lib in libraries()]
         show({"libraries": libraries()}, json, lambda _: joined("\n", lines))
         return
     library = find(f"{name.strip()}-{stack.strip()}" if stack else name)
@@ -72,5 +73,5 @@ def _text(settings: ClientSettings) -> str:
     texts = []
     for file in settings.files:
         comment_sign = "#" if file.name.endswith((".yml", ".py")) else "//"
-        texts.append(f"{comment_sign} ---- {file.name} ----\n{file.text.rstrip()}")
+        texts.append(f"{comment_sign} ---- {file.name} ----\n{translated(file.text).rstrip()}")
     return "\n\n".join(texts)
