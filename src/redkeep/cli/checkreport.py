@@ -183,7 +183,7 @@ def _finding_text(finding: Finding) -> str:
         if text:  # a repeated reason is left empty
             lines.append(wrapped(text, _label(label), _INDENT))
     prefix = _label(tr_in("finding", "fix"))
-    for line in finding.fix.split("\n"):
+    for line in translated(finding.fix).split("\n"):
         is_command = line.startswith("  ")  # never wrapped, so that it can be copied
         lines.append(prefix + clean(line.strip()) if is_command else wrapped(line, prefix, _INDENT))
         prefix = _INDENT

@@ -7,7 +7,7 @@ import re
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
 
-_SIGN = r"(?:#|//!?|\{\{comment\}\})"
+_SIGN = r"(?:#|//[!/]?|\{\{comment\}\})"
 #: Lines that are only a comment, a comment after code, a block comment, and a docstring.
 _COMMENT = re.compile(
     rf"^(?P<sign> *{_SIGN} )(?P<lines>.+(?:\n(?P=sign).+)*)"

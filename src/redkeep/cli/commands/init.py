@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.targets import Access
 
+_CHINESE_MODES = {"单机": "standalone", "哨兵": "sentinel", "集群": "cluster"}
 _MODES = {
     "standalone": tr("one server. If it fails, Redis is down until the server is back"),
     "sentinel": tr("replicas with automatic failover; best on 3 or more hosts"),
@@ -271,6 +272,7 @@ def _ask(question: str, *, default: str | None = None, choices: tuple[str, ...] 
 
     while True:
         answer = plain(str(typer.prompt(translated(question), default, err=True)))
+        answer = _CHINESE_MODES.get(answer.removesuffix("模式"), answer) if choices else answer
         matches = [c for c in choices if c.startswith(answer.lower())] if choices else [answer]
         if answer and len(matches) == 1:
             return matches[0]

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
 from redkeep.errors import EngineError, ReplyError, WireError
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
@@ -79,9 +80,9 @@ async def move_atomically(
         while (job := await _find_job(initiator, direction, job_id, earlier_ids)) is None or not job.ended:
             if job is None and time.monotonic() > deadline:
                 raise EngineError(
-                    "the server accepted the migration, but does not list it",
+                    tr("the server accepted the migration, but does not list it"),
                     where=initiator.name,
-                    next="try again",
+                    next=tr("try again"),
                 )
             if stop.is_set() and job is not None and not cancelled:
                 cancelled = True
@@ -99,9 +100,19 @@ async def move_atomically(
             await _raise_if_out_of_memory(sender, receiver, job)
             status_command = " ".join(_REDIS_STATUS if direction == "in" else _VALKEY_STATUS)
             raise EngineError(
-                f"{source.name} could not migrate its slots: {job.error_message or job.state}",
-                where=f"{source.name} to {target.name}, {status_command} on {initiator.name}",
-                next="run the command again. Add --max-pause 10ms to move key by key instead",
+                tr(
+                    "{source} could not migrate its slots: {error_message}",
+                    source=source.name,
+                    error_message=job.error_message or job.state,
+                ),
+                where=tr(
+                    "{source} to {target}, {status_command} on {initiator}",
+                    source=source.name,
+                    target=target.name,
+                    status_command=status_command,
+                    initiator=initiator.name,
+                ),
+                next=tr("run the command again. Add --max-pause 10ms to move key by key instead"),
             )
 
 
@@ -111,8 +122,12 @@ async def _raise_if_out_of_memory(source: MoveNode, target: MoveNode, job: Migra
         reasons = [other.error_message for other in await _jobs(target) if other.id == job.id]
         if any("OOM" in reason or "maxmemory" in reason for reason in (job.error_message, *reasons)):
             raise EngineError(
-                f"the keys do not fit, and stay on {source.name}; without them, {await memory_text(target)}",
-                where=f"from {source.name} to {target.name}",
+                tr(
+                    "the keys do not fit, and stay on {source}; without them, {memory}",
+                    source=source.name,
+                    memory=await memory_text(target),
+                ),
+                where=tr("from {source} to {target}", source=source.name, target=target.name),
                 next=MORE_MEMORY,
             )
 
@@ -138,10 +153,14 @@ async def wait_for_migrations(source: MoveNode, *, seconds: float) -> None:
     while any(job.direction == "out" and not job.ended for job in await _jobs(source)):
         if time.monotonic() > deadline:
             raise EngineError(
-                "another slot migration is still running there",
-                where=f"{source.name}: CLUSTER GETSLOTMIGRATIONS, or CLUSTER MIGRATION STATUS ALL",
-                next="wait, or cancel it with CLUSTER CANCELSLOTMIGRATIONS or CLUSTER MIGRATION CANCEL ALL, "
-                "then run the command again",
+                tr("another slot migration is still running there"),
+                where=tr(
+                    "{source}: CLUSTER GETSLOTMIGRATIONS, or CLUSTER MIGRATION STATUS ALL", source=source.name
+                ),
+                next=tr(
+                    "wait, or cancel it with CLUSTER CANCELSLOTMIGRATIONS or CLUSTER MIGRATION CANCEL ALL, "
+                    "then run the command again"
+                ),
             )
         await asyncio.sleep(_POLL_SECONDS)
 

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.slots import key_slot
 from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, MoveNode
@@ -38,9 +39,11 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
     """
     if move_state.folder is None:
         raise EngineError(
-            f"{len(keys)} keys exist on both nodes, and this command cannot save their values",
-            where=f"{winner.name} and {loser.name}",
-            next="run redkeep reshard to resolve the duplicates",
+            tr(
+                "{count} keys exist on both nodes, and this command cannot save their values", count=len(keys)
+            ),
+            where=tr("{winner} and {loser}", winner=winner.name, loser=loser.name),
+            next=tr("run redkeep reshard to resolve the duplicates"),
         )
     commands = [(name, key) for key in keys for name in ("DUMP", "PTTL")]
     kept, given_up = await _run_with_asking(winner, commands), await _run_with_asking(loser, commands)

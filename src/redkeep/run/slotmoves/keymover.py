@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from redkeep.errors import EngineError, ReplyError
+from redkeep.messages import tr
 from redkeep.run.fleet import Fleet
 from redkeep.run.slotmoves import duplicates
 from redkeep.run.slotmoves.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
@@ -37,11 +38,13 @@ _MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
 #: Beginning of the target's error message -> advice for the user.
 _HINTS = {
-    "NOAUTH": "redkeep apply repairs the passwords",
-    "WRONGPASS": "redkeep apply repairs the passwords",
-    "NOPERM": "redkeep apply repairs the users",
-    "MOVED": "the target does not expect these slots any more; run the command again",
-    "ERR DUMP payload version": "the target is an older version than the source and cannot read its values",
+    "NOAUTH": tr("redkeep apply repairs the passwords"),
+    "WRONGPASS": tr("redkeep apply repairs the passwords"),
+    "NOPERM": tr("redkeep apply repairs the users"),
+    "MOVED": tr("the target does not expect these slots any more; run the command again"),
+    "ERR DUMP payload version": tr(
+        "the target is an older version than the source and cannot read its values"
+    ),
 }
 
 
@@ -88,9 +91,9 @@ class KeyMover:
             keys_before = sum(left.values())
             if stalled_rounds > _MAX_FAILURES:
                 raise EngineError(
-                    f"{keys_before} keys could not be moved",
+                    tr("{count} keys could not be moved", count=keys_before),
                     where=self.transfer.source.name,
-                    next="run redkeep check for details",
+                    next=tr("run redkeep check for details"),
                 )
 
     async def _move_batches(self, left: Mapping[int, int]) -> None:
@@ -187,8 +190,8 @@ class KeyMover:
             # The target checks its memory first, so it does not say that it has these keys already.
             if not await self._resolve_duplicates(slot, keys, target_full=True):
                 raise EngineError(
-                    f"the keys do not fit (OOM): {await memory_text(self.transfer.target)}",
-                    where=f"hash slot {slot}, from {self.transfer.source.name}",
+                    tr("the keys do not fit (OOM): {memory}", memory=await memory_text(self.transfer.target)),
+                    where=tr("hash slot {slot}, from {source}", slot=slot, source=self.transfer.source.name),
                     next=MORE_MEMORY,
                 )
         elif message.startswith("CLUSTERDOWN"):
@@ -200,16 +203,24 @@ class KeyMover:
                 self.fleet, self.transfer.target, seconds=_TARGET_WAIT_SECONDS
             ):
                 raise EngineError(
-                    f"{self.transfer.target.name} no longer accepts keys ({message})",
-                    where=f"from {self.transfer.source.name}",
-                    next="repair that server, then run the command again to continue",
+                    tr(
+                        "{target} no longer accepts keys ({message})",
+                        target=self.transfer.target.name,
+                        message=message,
+                    ),
+                    where=tr("from {source}", source=self.transfer.source.name),
+                    next=tr("repair that server, then run the command again to continue"),
                 )
         else:
             hints = (hint for prefix, hint in _HINTS.items() if message.startswith(prefix))
             raise EngineError(
-                f"{self.transfer.target.name} refuses keys: {message[:200]}",
-                where=f"hash slot {slot}, from {self.transfer.source.name}",
-                next=next(hints, "run the command again"),
+                tr(
+                    "{target} refuses keys: {message}",
+                    target=self.transfer.target.name,
+                    message=message[:200],
+                ),
+                where=tr("hash slot {slot}, from {source}", slot=slot, source=self.transfer.source.name),
+                next=next(hints, tr("run the command again")),
             )
 
     async def _resolve_duplicates(
@@ -227,9 +238,9 @@ class KeyMover:
         source_owns_slot = any(slot in slot_range for slot_range in view.me.slots)
         if source_owns_slot != self.owner_is_source:
             raise EngineError(
-                f"the owner of hash slot {slot} changed during the move",
+                tr("the owner of hash slot {slot} changed during the move", slot=slot),
                 where=source.name,
-                next="run the command again to continue with the new owners",
+                next=tr("run the command again to continue with the new owners"),
             )
         if not self.owner_is_source:
             await duplicates.save(self.move_state, on_both, winner=target, loser=source)

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from redkeep.errors import ReplyError
+from redkeep.messages import tr
 from redkeep.model.values import Value
 from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire.replies import text
@@ -54,8 +55,15 @@ class LargeKey(Value):
     def __str__(self) -> str:
         shown = repr(self.key)[2:-1]
         name = shown if len(shown) <= 60 else shown[:57] + "..."
-        elements = f", {self.elements} elements" if self.elements > 1 else ""
-        return f"{name} ({self.kind}{elements}, {self.size / 2**20:.1f} MiB): about {self.pause:.1f} s"
+        elements = tr(", {elements} elements", elements=self.elements) if self.elements > 1 else ""
+        return tr(
+            "{name} ({kind}{elements}, {size:.1f} MiB): about {pause:.1f} s",
+            name=name,
+            kind=self.kind,
+            elements=elements,
+            size=self.size / 2**20,
+            pause=self.pause,
+        )
 
 
 async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[LargeKey]:

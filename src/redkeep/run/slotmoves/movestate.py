@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Progress
 from redkeep.planning.reshard import MoveMethod
 
@@ -89,5 +90,11 @@ class MoveState:
         self._reported_at = now
         seconds = max(now - self._started_at, 1e-3)
         left_s = seconds * (self.planned_slots / self.moved_slots - 1) if self.moved_slots else 0.0
-        rate = f"{self.moved_keys / seconds:,.0f} keys/s" + ("" if done else f", about {left_s:.0f} s left")
-        emit(Progress(f"moving hash slots ({rate})", self.moved_slots, self.planned_slots, "slots"))
+        rate = tr("{rate:,.0f} keys/s", rate=self.moved_keys / seconds) + (
+            "" if done else tr(", about {left_s:.0f} s left", left_s=left_s)
+        )
+        emit(
+            Progress(
+                tr("moving hash slots ({rate})", rate=rate), self.moved_slots, self.planned_slots, tr("slots")
+            )
+        )

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection
 
 from redkeep.errors import RefusedError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.slots import key_slot
 from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire import replies
@@ -41,10 +42,13 @@ async def slots_to_move_by_key(source: MoveNode, slots: Collection[int]) -> set[
                     continue
                 if several_databases:
                     raise RefusedError(
-                        f"the stream {replies.text(key[:60])} has pending entries of deleted messages, "
-                        "which a Cluster with several databases loses when their hash slot moves",
-                        where=f"{source.name}, database {database}",
-                        next="remove those entries with XACK or XAUTOCLAIM, then run the command again",
+                        tr(
+                            "the stream {key} has pending entries of deleted messages, "
+                            "which a Cluster with several databases loses when their hash slot moves",
+                            key=replies.text(key[:60]),
+                        ),
+                        where=tr("{source}, database {database}", source=source.name, database=database),
+                        next=tr("remove those entries with XACK or XAUTOCLAIM, then run the command again"),
                     )
                 found.add(key_slot(key))
     finally:

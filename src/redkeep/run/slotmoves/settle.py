@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, WireError
+from redkeep.messages import tr
 from redkeep.model.slots import ranges_text
 from redkeep.model.values import Value
 from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
@@ -65,9 +66,11 @@ async def settle(context: Context, slots: Sequence[int]) -> None:
         if undecided := {s: d.reason for s, d in decisions.items() if isinstance(d, UndecidedSlot)}:
             slot, reason = min(undecided.items())
             raise EngineError(
-                f"hash slot {slot} cannot be repaired: {reason}",
-                where=f"hash slots {ranges_text(undecided)}",
-                next="bring that node back, then run the command again. redkeep check shows the differences",
+                tr("hash slot {slot} cannot be repaired: {reason}", slot=slot, reason=reason),
+                where=tr("hash slots {ranges}", ranges=ranges_text(undecided)),
+                next=tr(
+                    "bring that node back, then run the command again. redkeep check shows the differences"
+                ),
             )
 
 
@@ -158,9 +161,12 @@ async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[in
     for name, node in cluster.nodes.items():
         if name != destination and (occupied := await node.slots_with_keys(slots)):
             raise EngineError(
-                f"keys of hash slots {ranges_text(occupied)} appeared on this node while the slots were being repaired",
+                tr(
+                    "keys of hash slots {ranges} appeared on this node while the slots were being repaired",
+                    ranges=ranges_text(occupied),
+                ),
                 where=name,
-                next="run the command again",
+                next=tr("run the command again"),
             )
         wrongly_owned = [s for s in slots if name != destination and cluster.owns(name, s)]
         give_up = [("CLUSTER", "SETSLOT", s, "NODE", owner_id) for s in wrongly_owned]
@@ -175,8 +181,14 @@ async def _wait_for_agreement(nodes: Mapping[str, MoveNode], slots: Sequence[int
             return
         if time.monotonic() > deadline:
             raise EngineError(
-                f"{len(unsettled)} hash slots are still not repaired after {_AGREEMENT_TIMEOUT_S:.0f} s",
-                where=f"hash slots {ranges_text(unsettled)}",
-                next="use redkeep check to see whether the nodes reach each other, then run the command again",
+                tr(
+                    "{count} hash slots are still not repaired after {agreement_timeout_s:.0f} s",
+                    count=len(unsettled),
+                    agreement_timeout_s=_AGREEMENT_TIMEOUT_S,
+                ),
+                where=tr("hash slots {ranges}", ranges=ranges_text(unsettled)),
+                next=tr(
+                    "use redkeep check to see whether the nodes reach each other, then run the command again"
+                ),
             )
         await asyncio.sleep(0.05)

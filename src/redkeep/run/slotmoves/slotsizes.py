@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from redkeep.errors import RefusedError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.sizes import human
 from redkeep.planning.reshard import data_bytes
 from redkeep.run.slotmoves.largekeys import SCAN_LIMIT
 from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire.replies import info
 
-MORE_MEMORY = "raise maxmemory in the deployment file and run redkeep apply, or move fewer hash slots"
+MORE_MEMORY = tr("raise maxmemory in the deployment file and run redkeep apply, or move fewer hash slots")
 _SLOTS_PER_PIPELINE = 16
 #: Returns the bytes of the first keys of a slot.
 _SCRIPT = """
@@ -51,8 +52,12 @@ async def require_room(source: MoveNode, target: MoveNode, slots: Sequence[int])
     needed = await slot_bytes(source, await source.counts(slots), average)
     if needed > max(0, free):
         raise RefusedError(
-            f"the keys would not fit: they need {human(int(needed))}, and {await memory_text(target)}",
-            where=f"from {source.name} to {target.name}",
+            tr(
+                "the keys would not fit: they need {needed}, and {memory}",
+                needed=human(int(needed)),
+                memory=await memory_text(target),
+            ),
+            where=tr("from {source} to {target}", source=source.name, target=target.name),
             next=MORE_MEMORY,
         )
 
@@ -61,4 +66,4 @@ async def memory_text(node: MoveNode) -> str:
     """Returns a text such as "sz-1:6379 uses 290.0 MiB of its maxmemory of 300.0 MiB"."""
     memory = info(await node.client.call("INFO", "memory"))
     used, limit = human(int(memory["used_memory"])), human(int(memory["maxmemory"]))
-    return f"{node.name} uses {used} of its maxmemory of {limit}"
+    return tr("{node} uses {used} of its maxmemory of {limit}", node=node.name, used=used, limit=limit)

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import ClusterView
 from redkeep.model.values import Value
@@ -109,9 +110,13 @@ class Transfer(Value):
         """Assigns the slots to the target. Raises ``EngineError`` if the source still has keys, which would be lost."""
         if left := await self.source.slots_with_keys(slots):
             raise EngineError(
-                f"{sum(left.values())} keys in {len(left)} hash slots are still on the source",
+                tr(
+                    "{count} keys in {slots} hash slots are still on the source",
+                    count=sum(left.values()),
+                    slots=len(left),
+                ),
                 where=self.source.name,
-                next="run the command again to continue",
+                next=tr("run the command again to continue"),
             )
         commands = [("CLUSTER", "SETSLOT", slot, "NODE", self.target.id) for slot in slots]
         for start in range(0, len(commands), ASSIGN_BATCH):
@@ -151,9 +156,12 @@ async def wait_for_cluster_ok(target: MoveNode) -> None:
     while info(await target.client.call("CLUSTER", "INFO")).get("cluster_state") != "ok":
         if time.monotonic() > deadline:
             raise EngineError(
-                f"{target.name} reports that the Cluster is down, and would refuse every key",
+                tr(
+                    "{target} reports that the Cluster is down, and would refuse every key",
+                    target=target.name,
+                ),
                 where=target.node.host,
-                next="run redkeep status, then redkeep check, to find the cause",
+                next=tr("run redkeep status, then redkeep check, to find the cause"),
             )
         await asyncio.sleep(0.02)
 

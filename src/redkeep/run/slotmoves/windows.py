@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.events import Approval
 from redkeep.model.slots import SLOTS
 from redkeep.run.slotmoves.keymover import KeyMover
@@ -82,22 +83,34 @@ async def confirm_large_keys(context: Context, source: DesiredNode, large: Seque
     blocking = sorted((key for key in large if key.pause > limit), key=lambda key: -key.pause)
     if not blocking:
         return
-    heading = (
-        f"{source.name} serves no clients while one of these keys moves, because a key moves as a whole:"
+    heading = tr(
+        "{source} serves no clients while one of these keys moves, because a key moves as a whole:",
+        source=source.name,
     )
     lines = [heading, *(f"  {key}" for key in blocking[:_MAX_LISTED])]
-    lines += [f"  and {len(blocking) - _MAX_LISTED} more"] if len(blocking) > _MAX_LISTED else []
+    lines += (
+        [tr("  and {count} more", count=len(blocking) - _MAX_LISTED)] if len(blocking) > _MAX_LISTED else []
+    )
     detection = context.spec.timing.detection_ms / 1000
     if blocking[0].pause * _BUSY_HOST_FACTOR > detection:
-        lines.append(f"A busy host takes longer. After {detection:g} s, the Cluster fails over to a replica.")
+        lines.append(
+            tr(
+                "A busy host takes longer. After {detection:g} s, the Cluster fails over to a replica.",
+                detection=detection,
+            )
+        )
     question = Approval(
-        "ordinary", f"move {len(blocking)} such keys from {source.name} anyway?", "\n".join(lines)
+        "ordinary",
+        tr("move {count} such keys from {source} anyway?", count=len(blocking), source=source.name),
+        "\n".join(lines),
     )
     if not await context.approve(question):
         raise RefusedError(
-            f"nothing was moved from {source.name}: moving its large keys was not confirmed",
+            tr(
+                "nothing was moved from {source}: moving its large keys was not confirmed", source=source.name
+            ),
             where=str(blocking[0]),
-            next="split such keys, or leave their hash slots where they are",
+            next=tr("split such keys, or leave their hash slots where they are"),
         )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import BUS_OFFSET, ClusterView
@@ -83,9 +84,11 @@ async def meet(context: Context, step: Step) -> None:
     ):
         ports = sorted({n.port + BUS_OFFSET for n in context.desired.servers})
         raise EngineError(
-            f"the nodes did not find each other within {MEET_LIMIT:.0f} s",
-            where=f"cluster bus, TCP port {', '.join(map(str, ports))} of every host",
-            next="open the bus port between all hosts in the security group, then run redkeep apply again",
+            tr("the nodes did not find each other within {meet_limit:.0f} s", meet_limit=MEET_LIMIT),
+            where=tr("cluster bus, TCP port {ports} of every host", ports=", ".join(map(str, ports))),
+            next=tr(
+                "open the bus port between all hosts in the security group, then run redkeep apply again"
+            ),
         )
 
 
@@ -148,7 +151,7 @@ async def forget(context: Context, step: Step) -> None:
 
     if not await becomes_true(forgotten, within=FORGET_LIMIT):
         raise EngineError(
-            "a removed node is still the primary of a replica",
+            tr("a removed node is still the primary of a replica"),
             where=", ".join(n.name for n in pending),
-            next="see redkeep status, then run redkeep apply again",
+            next=tr("see redkeep status, then run redkeep apply again"),
         )

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
@@ -39,9 +40,13 @@ def require_known_state(node: DesiredNode, view: NodeView | Unreachable) -> None
     """Before the stop of a server that would not save: raises ``EngineError`` if it might run, but does not answer."""
     if isinstance(view, Unreachable) and not view.refused:
         raise EngineError(
-            f"{node.name} does not answer ({view.reason}), and its memory might have the only copy of its keys",
+            tr(
+                "{node} does not answer ({reason}), and its memory might have the only copy of its keys",
+                node=node.name,
+                reason=view.reason,
+            ),
             where=node.host,
-            next="it was not stopped. When it answers again, run the same command again",
+            next=tr("it was not stopped. When it answers again, run the same command again"),
         )
 
 
@@ -68,16 +73,22 @@ async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
         script = invocation("nodes/savememory", node.paths.folder, name, SERVER_USER=user)
         await context.fleet.call(node, "CLIENT", "PAUSE", _PAUSE_S * 1000, "WRITE")
         try:
-            await host.run(f"bash -c {shlex.quote(script)}", timeout=_PAUSE_S - 60, title="saving the keys")
+            await host.run(
+                f"bash -c {shlex.quote(script)}", timeout=_PAUSE_S - 60, title=tr("saving the keys")
+            )
         except BaseException as error:
             with suppress(WireError):
                 await context.fleet.call(node, "CLIENT", "UNPAUSE")
             if not isinstance(error, RedkeepError):
                 raise
             raise EngineError(
-                f"the data folder of {node.name} was deleted, and its keys could not be saved: {error.what}",
+                tr(
+                    "the data folder of {node} was deleted, and its keys could not be saved: {reason}",
+                    node=node.name,
+                    reason=error.what,
+                ),
                 where=f"{node.host}: {node.paths.data}",
-                next="do not stop this server. Correct that, then run redkeep apply again",
+                next=tr("do not stop this server. Correct that, then run redkeep apply again"),
             ) from error
     await context.fleet.call(node, "CONFIG", "SET", "save", "")  # or the server would refuse to stop
 

@@ -6,6 +6,7 @@ import asyncio
 import time
 
 from redkeep.errors import EngineError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
@@ -28,7 +29,7 @@ async def fail_over(context: Context, step: Step) -> None:
     await promote(context, step)  # it also keeps the old primary from accepting writes when that comes back
     if not await reports_primary(context, new):
         raise RefusedError(
-            f"nothing was changed: {await current_roles(context, new.shard)} again",
+            tr("nothing was changed: {roles} again", roles=await current_roles(context, new.shard)),
             where=new.name,
             next="redkeep status",
         )
@@ -48,9 +49,15 @@ async def _require_silence(context: Context, old: DesiredNode, new: DesiredNode)
             return
         if time.monotonic() - begun > silent + 2:
             raise RefusedError(
-                f"nothing was changed: {old.name} still runs, because {new.name} gets data from it",
+                tr(
+                    "nothing was changed: {old} still runs, because {new} gets data from it",
+                    old=old.name,
+                    new=new.name,
+                ),
                 where=old.host,
-                next="Redkeep cannot reach that server, but applications might. To see why: redkeep check",
+                next=tr(
+                    "Redkeep cannot reach that server, but applications might. To see why: redkeep check"
+                ),
             )
         await asyncio.sleep(0.2)
 
@@ -65,9 +72,14 @@ async def _elect(context: Context, node: DesiredNode) -> None:
     while not await reports_primary(context, node):
         if time.monotonic() > deadline:
             raise EngineError(
-                f"{node.name} was not elected within {limit:.0f} s; {await current_roles(context, node.shard)}",
-                where=f"shard {node.shard + 1}",
-                next="redkeep check shows whether the primaries can reach it; then run the command again",
+                tr(
+                    "{node} was not elected within {limit:.0f} s; {roles}",
+                    node=node.name,
+                    limit=limit,
+                    roles=await current_roles(context, node.shard),
+                ),
+                where=tr("shard {shard}", shard=node.shard + 1),
+                next=tr("redkeep check shows whether the primaries can reach it; then run the command again"),
             )
         await context.fleet.call(node, "CLUSTER", "FAILOVER", "FORCE")
         await becomes_true(lambda: reports_primary(context, node), within=VOTE_LIMIT)
@@ -77,7 +89,7 @@ async def _elect(context: Context, node: DesiredNode) -> None:
 
     if not await becomes_true(serves, within=limit):
         raise EngineError(
-            f"{node.name} is the primary, but it reports the Cluster as down",
-            where=f"shard {node.shard + 1}",
+            tr("{node} is the primary, but it reports the Cluster as down", node=node.name),
+            where=tr("shard {shard}", shard=node.shard + 1),
             next="redkeep check",
         )

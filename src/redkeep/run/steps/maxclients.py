@@ -7,6 +7,7 @@ import asyncio
 from redkeep.errors import EngineError
 from redkeep.hosts.facts import listeners
 from redkeep.hosts.tcpconnections import TcpConnection, connections
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
@@ -33,21 +34,39 @@ async def close_connections(context: Context, step: Step) -> None:
     if still_open:
         reason = result.stdout.strip().splitlines()
         raise EngineError(
-            f"{len(still_open)} connections of {address} could not be closed: "
-            + (reason[-1] if reason else "the host's kernel does not support it (ss -K)"),
+            tr(
+                "{count} connections of {address} could not be closed: ",
+                count=len(still_open),
+                address=address,
+            )
+            + (reason[-1] if reason else tr("the host's kernel does not support it (ss -K)")),
             where=f"{node.host}: {node.name}",
-            next=f"stop the application on {address} to close its connections, or run as root: ss -K '{condition}'",
+            next=tr(
+                "stop the application on {address} to close its connections, or run as root: ss -K '{condition}'",
+                address=address,
+                condition=condition,
+            ),
         )
-    context.note(f"{node.name}: {len(client_ports)} connections of {address} are closed")
+    context.note(
+        tr(
+            "{node}: {count} connections of {address} are closed",
+            node=node.name,
+            count=len(client_ports),
+            address=address,
+        )
+    )
 
     async def accepts_us() -> bool:
         return not await ping_error(context, node)
 
     if not await becomes_true(accepts_us, within=_ACCEPT_SECONDS, poll=0.1):
         raise EngineError(
-            f"{node.name} has reached maxclients again: new connections replaced the closed ones",
+            tr(
+                "{node} has reached maxclients again: new connections replaced the closed ones",
+                node=node.name,
+            ),
             where=f"{node.host}: {node.name}",
-            next=f"stop the application on {address}, then redkeep apply",
+            next=tr("stop the application on {address}, then redkeep apply", address=address),
         )
 
 
@@ -81,9 +100,13 @@ async def _node_ports(
         unknown_process = 0 in pids
         if unknown_process or (behind_nat and might_use_address):
             raise EngineError(
-                f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
+                tr(
+                    "servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
+                    host=host,
+                    address=address,
+                ),
                 where=f"{node.host}: {node.name}",
-                next=f"stop the application on {address} to close its connections",
+                next=tr("stop the application on {address} to close its connections", address=address),
             )
         return {c.port for c in from_nodes}
 

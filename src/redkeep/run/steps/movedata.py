@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.topology import NodeView
 from redkeep.planning.datadisk import move_target
 from redkeep.planning.desired import DesiredNode
@@ -27,32 +28,40 @@ async def check_move(context: Context, node: DesiredNode) -> None:
     )
     if saves and (failed or facts.disk_free < snapshot):
         raise RefusedError(
-            f"{node.name} must save its keys before its data moves, and its present disk has no room for that",
+            tr(
+                "{node} must save its keys before its data moves, and its present disk has no room for that",
+                node=node.name,
+            ),
             where=f"{node.host}: {node.paths.data}",
-            next=f"make {snapshot // 1024**2 + 1} MB of room there, then run redkeep apply again; the server still runs",
+            next=tr(
+                "make {megabytes} MB of room there, then run redkeep apply again; the server still runs",
+                megabytes=snapshot // 1024**2 + 1,
+            ),
         )
     result = await context.host(node.host).run(_script(context, node, "check", extra=snapshot), check=False)
     if not result.ok:
         raise RefusedError(
-            f"the data of {node.name} cannot move: {_reason(result.stderr)}",
+            tr("the data of {node} cannot move: {reason}", node=node.name, reason=_reason(result.stderr)),
             where=node.host,
-            next="correct that, or undo the change of data_dir; the server still runs, and its data has not moved",
+            next=tr(
+                "correct that, or undo the change of data_dir; the server still runs, and its data has not moved"
+            ),
         )
 
 
 async def move(context: Context, node: DesiredNode) -> str:
     """Returns the reason if the move failed. The data is then still in its old folder."""
     result = await context.host(node.host).run(
-        _script(context, node), check=False, timeout=_COPY_LIMIT, title="moving the data"
+        _script(context, node), check=False, timeout=_COPY_LIMIT, title=tr("moving the data")
     )
     return "" if result.ok else _reason(result.stderr)
 
 
 def move_failed(node: DesiredNode, reason: str) -> EngineError:
     return EngineError(
-        f"the data of {node.name} could not be moved: {reason}",
+        tr("the data of {node} could not be moved: {reason}", node=node.name, reason=reason),
         where=node.host,
-        next="the server runs again with all its data. Correct that, then run redkeep apply again",
+        next=tr("the server runs again with all its data. Correct that, then run redkeep apply again"),
     )
 
 
@@ -70,4 +79,4 @@ def _script(context: Context, node: DesiredNode, *arguments: str, extra: int = 0
 
 
 def _reason(errors: str) -> str:
-    return (errors.strip().splitlines() or ["no reason given"])[0]
+    return (errors.strip().splitlines() or [tr("no reason given")])[0]

@@ -15,6 +15,7 @@ from functools import partial
 from redkeep.errors import EngineError, WireError
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.loadfailure import SALVAGED, load_failure
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
@@ -96,7 +97,7 @@ async def ping_error(context: Context, node: DesiredNode) -> WireError | None:
 
 async def wait_until_ready(context: Context, node: DesiredNode) -> None:
     """Waits until the server has loaded its data and answers. Raises ``EngineError`` with the reason from its log."""
-    reason, blocker, log_read_at = "no reason known", "", 0.0
+    reason, blocker, log_read_at = tr("no reason known"), "", 0.0
 
     async def answers() -> bool:
         nonlocal reason, blocker, log_read_at
@@ -114,10 +115,19 @@ async def wait_until_ready(context: Context, node: DesiredNode) -> None:
     if blocker:
         where = f"{node.host}: {node.paths.folder}"
         raise EngineError(
-            f"{node.name} is waiting to start: {blocker}", where=where, next="redkeep explain gate"
+            tr("{node} is waiting to start: {blocker}", node=node.name, blocker=blocker),
+            where=where,
+            next="redkeep explain gate",
         )
     raise _start_error(
-        context, node, f"{node.name} does not answer {START_LIMIT:.0f} s after its start ({reason})"
+        context,
+        node,
+        tr(
+            "{node} does not answer {start_limit:.0f} s after its start ({reason})",
+            node=node.name,
+            start_limit=START_LIMIT,
+            reason=reason,
+        ),
     )
 
 
@@ -132,7 +142,9 @@ async def _start_blocker(context: Context, node: DesiredNode) -> str:
     if fatal:
         rejected = rejected_setting("\n".join(lines))
         reason = ": ".join(rejected) if rejected else fatal[-1].strip()
-        raise _start_error(context, node, f"{node.name} does not start: {reason[:300]}")
+        raise _start_error(
+            context, node, tr("{node} does not start: {reason}", node=node.name, reason=reason[:300])
+        )
     gate_messages = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
     return gate_messages[-1] if gate_messages and gate_messages[-1].startswith("waiting") else ""
 
@@ -143,7 +155,9 @@ def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
     else:
         command = f"tail -n 50 {shlex.quote(node.paths.data)}/*.log"
     return EngineError(
-        what, where=f"{node.host}: {node.paths.folder}", next=f"see its log on the host: {command}"
+        what,
+        where=f"{node.host}: {node.paths.folder}",
+        next=tr("see its log on the host: {command}", command=command),
     )
 
 

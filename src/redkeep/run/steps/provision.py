@@ -7,6 +7,7 @@ import asyncio
 from redkeep.errors import CommandFailed, EngineError
 from redkeep.hostscripts import invocation
 from redkeep.install import installers
+from redkeep.messages import tr
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredHost, DesiredNode
@@ -64,10 +65,13 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
         if error.status != _NOT_RUNNABLE:
             raise
         raise EngineError(
-            "programs cannot be run in this folder: the file system is mounted noexec",
+            tr("programs cannot be run in this folder: the file system is mounted noexec"),
             where=f"{host.name}: {host.layout.base}",
-            next=f"mount the file system without noexec (findmnt -T {host.layout.base} shows which one), "
-            "then run redkeep apply again",
+            next=tr(
+                "mount the file system without noexec (findmnt -T {base} shows which one), "
+                "then run redkeep apply again",
+                base=host.layout.base,
+            ),
         ) from None
 
 

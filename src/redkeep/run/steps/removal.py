@@ -9,6 +9,7 @@ from functools import partial
 
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.kept import possible_losses
 from redkeep.model.lossnotices import missing_writes
 from redkeep.model.plan import Step
@@ -54,15 +55,30 @@ async def remove_node(context: Context, step: Step) -> None:
     if context.fleet.systemd:
         await host.run(f"rm -f {shlex.quote(node.paths.unit_file)}; systemctl daemon-reload")
     if folder := moved.stdout.strip():
-        context.note(f"{node.name} is stopped; its data is kept on {node.host} in {folder}")
+        context.note(
+            tr(
+                "{node} is stopped; its data is kept on {host} in {folder}",
+                node=node.name,
+                host=node.host,
+                folder=folder,
+            )
+        )
         facts = context.observed.facts.get(node.host)
         if facts and (place := facts.data_places.get(node.paths.name)) and place.disk:
             on_disk = f"{place.path.rsplit('/', 2)[0]}.{folder.rpartition('.')[2]}"
-            context.note(f"that folder only links to the data files, which are in {on_disk}")
+            context.note(
+                tr("that folder only links to the data files, which are in {on_disk}", on_disk=on_disk)
+            )
         if copies := [c for c in possible_losses(context.observed.kept) if c.node == node.name and c.files]:
             context.note(
-                f"warning  {missing_writes(copies)}, and redkeep status no longer says so. "
-                f"The old files are on {node.host} in {folder}/{node.paths.name}/data/kept"
+                tr(
+                    "warning  {missing_writes}, and redkeep status no longer says so. "
+                    "The old files are on {host} in {folder}/{paths}/data/kept",
+                    missing_writes=missing_writes(copies),
+                    host=node.host,
+                    folder=folder,
+                    paths=node.paths.name,
+                )
             )
 
 
@@ -73,22 +89,24 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
         has_replicas = view.role == "primary" and view.cluster is None and view.replicas
         if owns_slots or has_replicas:
             raise EngineError(
-                f"{node.name} is to be removed, but is still a primary with replicas or slots",
+                tr("{node} is to be removed, but is still a primary with replicas or slots", node=node.name),
                 where=node.host,
-                next="run redkeep apply again; it does a switchover first",
+                next=tr("run redkeep apply again; it does a switchover first"),
             )
     if not await becomes_true(partial(_is_empty, context, node), within=_KEY_DELETION_TIMEOUT_S):
         raise EngineError(
-            f"{node.name} owns no hash slots any more, but still has keys",
+            tr("{node} owns no hash slots any more, but still has keys", node=node.name),
             where=node.host,
-            next="run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again",
+            next=tr(
+                "run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again"
+            ),
         )
     for other in context.desired.servers:
         if not await becomes_true(partial(_is_synced, context, other), within=_SYNC_TIMEOUT_S):
             raise EngineError(
-                f"{other.name} has not finished synchronizing with its primary",
+                tr("{other} has not finished synchronizing with its primary", other=other.name),
                 where=other.host,
-                next="run redkeep apply again later",
+                next=tr("run redkeep apply again later"),
             )
 
 
@@ -142,9 +160,9 @@ async def reset_sentinel(context: Context, step: Step) -> None:
     # a Sentinel that is reset too early would read the removed replicas from the primary again
     if not await becomes_true(removed_replicas_gone, within=_REPLICA_GONE_TIMEOUT_S, poll=1.0):
         raise EngineError(
-            "the primary still lists replicas that are gone",
+            tr("the primary still lists replicas that are gone"),
             where=node.host,
-            next="run redkeep apply again in a minute",
+            next=tr("run redkeep apply again in a minute"),
         )
     await context.fleet.call(node, "SENTINEL", "RESET", name)
 
@@ -158,9 +176,9 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 
     if not await becomes_true(rediscovered, within=_DISCOVERY_TIMEOUT_S, poll=0.1):
         raise EngineError(
-            f"{node.name} was reset, but has not found all Sentinels and replicas again",
+            tr("{node} was reset, but has not found all Sentinels and replicas again", node=node.name),
             where=node.host,
-            next="run redkeep check to see which nodes it cannot reach, then run redkeep apply again",
+            next=tr("run redkeep check to see which nodes it cannot reach, then run redkeep apply again"),
         )
 
 

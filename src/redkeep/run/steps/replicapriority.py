@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from redkeep.errors import WireError
+from redkeep.messages import tr
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
 
@@ -45,7 +46,15 @@ async def set_priorities(context: Context, preferred: DesiredNode | None) -> Non
                     raise
                 context.fleet.drop(node)
                 if last_try or "no answer" in error.what:
-                    context.note(f"{node.name}: {name} was not set to {wanted}: {error.what}")
+                    context.note(
+                        tr(
+                            "{node}: {name} was not set to {wanted}: {reason}",
+                            node=node.name,
+                            name=name,
+                            wanted=wanted,
+                            reason=error.what,
+                        )
+                    )
                     return
 
     await asyncio.gather(*map(set_priority, context.desired.servers))

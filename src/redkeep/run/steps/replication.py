@@ -6,6 +6,7 @@ import shlex
 from functools import partial
 
 from redkeep.errors import EngineError
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -46,9 +47,9 @@ async def _attach(context: Context, node: DesiredNode, primary: DesiredNode) -> 
 
     if not await becomes_true(linked, within=SYNC_TIMEOUT_S):
         raise EngineError(
-            f"{node.name} has not finished synchronizing with {primary.name}",
-            where=f"{node.host} to {primary.announced}",
-            next="check that the replica can reach that address, then run redkeep apply again",
+            tr("{node} has not finished synchronizing with {primary}", node=node.name, primary=primary.name),
+            where=tr("{host} to {announced}", host=node.host, announced=primary.announced),
+            next=tr("check that the replica can reach that address, then run redkeep apply again"),
         )
 
 
@@ -72,7 +73,7 @@ async def promote(context: Context, step: Step) -> None:
         return bool(reported) and all(server and server.name in primaries for server in reported)
 
     if context.desired.sentinels:
-        context.note("waiting for the Sentinels to promote a replica")
+        context.note(tr("waiting for the Sentinels to promote a replica"))
         limit = (context.spec.timing.detection_ms + ELECTION_MS) / 1000
         if await becomes_true(has_primary, within=limit, poll=0.2):
             # While a Sentinel still reports the old primary, the next plan would make the new one its replica.
@@ -80,15 +81,15 @@ async def promote(context: Context, step: Step) -> None:
             return
         if not await _is_only_candidate(context, node):
             raise EngineError(
-                "no server accepts writes, and the Sentinels did not promote a replica",
+                tr("no server accepts writes, and the Sentinels did not promote a replica"),
                 where="SENTINEL FAILOVER",
-                next="run redkeep check to find the reason, then run redkeep apply again",
+                next=tr("run redkeep check to find the reason, then run redkeep apply again"),
             )
     elif await _gate_restores_the_primary(context):
-        context.note("waiting for the former primary, which copies newer writes from its replica")
+        context.note(tr("waiting for the former primary, which copies newer writes from its replica"))
         if not await becomes_true(partial(_gate_has_finished, context), within=TAKE_BACK_S, poll=0.5):
             raise EngineError(
-                "the former primary is still copying newer writes from its replica",
+                tr("the former primary is still copying newer writes from its replica"),
                 where=node.name,
                 next="redkeep explain gate",
             )

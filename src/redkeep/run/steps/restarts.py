@@ -11,6 +11,7 @@ import time
 from collections.abc import Collection, Mapping
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.datadisk import move_target
@@ -55,7 +56,7 @@ async def restart(context: Context, step: Step) -> None:
     await launch(context, node)
     await wait_until_ready(context, node)
     if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
-        raise _error(f"{node.name} runs again, but is not in sync", node)
+        raise _error(tr("{node} runs again, but is not in sync", node=node.name), node)
     if wrote_snapshot:  # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
     if not_moved:
@@ -85,7 +86,12 @@ async def wait_for_others(context: Context, node: DesiredNode, *, ignore: Collec
 
     if not await becomes_true(healthy, within=HEALTHY_LIMIT, poll=0.1):
         raise _error(
-            f"the restart of {node.name} cannot continue while other nodes are unhealthy: {problem}", node
+            tr(
+                "the restart of {node} cannot continue while other nodes are unhealthy: {problem}",
+                node=node.name,
+                problem=problem,
+            ),
+            node,
         )
 
 
@@ -102,19 +108,21 @@ def _sentinel_problem(
     for sentinel, entry in desired.sentinel_entries(views).items():
         reported = desired.at(entry.address)
         if reported is None or reported.name != primary:
-            return f"{sentinel} still reports {entry.address} as the primary"
+            return tr(
+                "{sentinel} still reports {address} as the primary", sentinel=sentinel, address=entry.address
+            )
         if "failover_in_progress" in entry.flags:
-            return f"{sentinel} has a failover in progress"
+            return tr("{sentinel} has a failover in progress", sentinel=sentinel)
     return ""
 
 
 def _node_problem(view: NodeView | Unreachable) -> str:
     if isinstance(view, Unreachable):
-        return f"does not answer ({view.reason})"
+        return tr("does not answer ({reason})", reason=view.reason)
     if not view.link_up:
-        return "has no link to its primary"
+        return tr("has no link to its primary")
     if view.cluster is not None and not view.cluster.state_ok:
-        return "reports that the Cluster is down"
+        return tr("reports that the Cluster is down")
     return ""
 
 
@@ -132,13 +140,23 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
         return False
     if facts and facts.disk_free < view.memory:
         raise RefusedError(
-            f"{node.name} has no persistence, and there is not enough disk space to save its data for the restart",
-            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data",
-            next="make room on the disk, or give the server a replica; nothing was changed",
+            tr(
+                "{node} has no persistence, and there is not enough disk space to save its data for the restart",
+                node=node.name,
+            ),
+            where=tr(
+                "{host}: {disk_free} MiB free, {memory} MiB of data",
+                host=node.host,
+                disk_free=facts.disk_free // 1024**2,
+                memory=view.memory // 1024**2,
+            ),
+            next=tr("make room on the disk, or give the server a replica; nothing was changed"),
         )
     await context.fleet.call(node, "CONFIG", "SET", "save", SAVE_AT_SHUTDOWN)
     return True
 
 
 def _error(what: str, node: DesiredNode) -> RedkeepError:
-    return EngineError(what, where=node.host, next="fix what redkeep status shows, and run the command again")
+    return EngineError(
+        what, where=node.host, next=tr("fix what redkeep status shows, and run the command again")
+    )

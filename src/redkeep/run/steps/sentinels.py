@@ -6,6 +6,7 @@ import asyncio
 import shlex
 
 from redkeep.errors import EngineError
+from redkeep.messages import tr
 from redkeep.model.engine import Version
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
@@ -68,7 +69,11 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
     epoch = max(await asyncio.gather(*(_current_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > MAX_PLAUSIBLE_EPOCH:
         raise EngineError(
-            f"the Sentinels' epoch {epoch} is too high to come from failovers, and keeps them from accepting a new address",
+            tr(
+                "the Sentinels' epoch {epoch} is too high to come from failovers, "
+                "and keeps them from accepting a new address",
+                epoch=epoch,
+            ),
             where=", ".join(n.name for n in nodes),
             next="redkeep explain sentinel-epoch",
         )

@@ -27,6 +27,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
+from redkeep.messages import tr
 from redkeep.model.topology import Address
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
@@ -93,9 +94,13 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
             await _unpause(context, old)
     if promoted != new:
         raise EngineError(
-            f"the Sentinels promoted {promoted.name}, not {new.name}; no data was lost",
+            tr(
+                "the Sentinels promoted {promoted}, not {new}; no data was lost",
+                promoted=promoted.name,
+                new=new.name,
+            ),
             where=context.spec.name,
-            next="run the command again to switch over to the requested replica",
+            next=tr("run the command again to switch over to the requested replica"),
         )
 
 
@@ -115,12 +120,16 @@ async def _demote_and_fail_over(
 
     try:
         if not await becomes_true(caught_up, within=COMMAND_EXPIRY / 2, poll=POLL):
-            raise EngineError("this replica did not catch up with the old primary", where=new.name)
+            raise EngineError(tr("this replica did not catch up with the old primary"), where=new.name)
         await _replicate_from(context, old, *new.announced)
         await sentinel.call("SENTINEL", "FAILOVER", context.spec.name)
     except RedkeepError as error:
         context.note(
-            f"{error.where}: {error.what}. The Sentinels will promote a replica in about half a minute"
+            tr(
+                "{where}: {what}. The Sentinels will promote a replica in about half a minute",
+                where=error.where,
+                what=error.what,
+            )
         )
 
 
@@ -204,7 +213,7 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
     reconfigured, but the other Sentinels report the new primary at once.
     """
     if not await becomes_true(lambda: sentinels_idle(context), within=IDLE_LIMIT, poll=0.05):
-        raise _refused(old, "the Sentinels have another failover in progress")
+        raise _refused(old, tr("the Sentinels have another failover in progress"))
     problems = []
     reversed_sentinels = context.desired.sentinels[::-1]
     for sentinel in sorted(reversed_sentinels, key=lambda n: n.host == old.host):
@@ -217,11 +226,13 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
             continue
         if reported not in (None, old):
             # Sentinels demote no server that they consider down. A failover would discard the real primary's writes.
-            raise _refused(old, f"{sentinel.name} reports another server as the primary")
+            raise _refused(
+                old, tr("{sentinel} reports another server as the primary", sentinel=sentinel.name)
+            )
         if "_down" not in flags:
             return sentinel
-        problems.append(f"{sentinel.name}: reports the primary as down")
-    raise _refused(old, "no Sentinel has a quorum for a failover: " + "; ".join(problems))
+        problems.append(tr("{sentinel}: reports the primary as down", sentinel=sentinel.name))
+    raise _refused(old, tr("no Sentinel has a quorum for a failover: ") + "; ".join(problems))
 
 
 async def _primary_flags(context: Context, sentinel: DesiredNode) -> str:
@@ -241,7 +252,14 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
         return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
     if not await becomes_true(ready, within=PROMOTABLE_LIMIT, poll=0.05):
-        raise _refused(new, f"{sentinel.name} does not see {new.name} as the replica to promote")
+        raise _refused(
+            new,
+            tr(
+                "{sentinel} does not see {new} as the replica to promote",
+                sentinel=sentinel.name,
+                new=new.name,
+            ),
+        )
 
 
 async def _replica_entries(context: Context, sentinel: DesiredNode) -> list[dict[str, str]]:
@@ -281,7 +299,9 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
             # check the deadline first: once the pause has expired, equal offsets prove nothing
             if time.monotonic() > deadline:
                 lag = max(0, *(primary_offset - offset for offset in offsets))
-                raise _refused(old, f"its replicas did not catch up in time and are {lag} bytes behind")
+                raise _refused(
+                    old, tr("its replicas did not catch up in time and are {lag} bytes behind", lag=lag)
+                )
             if all(offset >= primary_offset for offset in offsets):
                 return paused_at
             await asyncio.sleep(POLL)
@@ -308,12 +328,16 @@ async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode)
         names = ", ".join(node.name for node, state in links if state != "connected")
         raise _refused(
             old,
-            f"{names} still has no link to the primary, and would be promoted if {new.name} died. "
-            "Wait until that replica is in sync, or stop it",
+            tr(
+                "{names} still has no link to the primary, and would be promoted if {new} died. "
+                "Wait until that replica is in sync, or stop it",
+                names=names,
+                new=new.name,
+            ),
         )
     replicas = [node for node, _ in links]
     if new not in replicas:
-        raise _refused(old, f"{new.name} has no link to the primary")
+        raise _refused(old, tr("{new} has no link to the primary", new=new.name))
     return replicas
 
 
@@ -358,9 +382,12 @@ async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode
     if promoted := await _first_matching(context.desired.all_servers, is_promoted, PROMOTION_LIMIT):
         return promoted
     raise EngineError(
-        f"no server accepts writes: the Sentinels promoted no replica within {PROMOTION_LIMIT:.0f} s",
+        tr(
+            "no server accepts writes: the Sentinels promoted no replica within {promotion_limit:.0f} s",
+            promotion_limit=PROMOTION_LIMIT,
+        ),
         where=context.spec.name,
-        next="run redkeep check to find the reason, then redkeep apply to continue",
+        next=tr("run redkeep check to find the reason, then redkeep apply to continue"),
     )
 
 
@@ -403,7 +430,7 @@ async def _first_matching(
 
 def _refused(node: DesiredNode, why: str) -> RefusedError:
     return RefusedError(
-        f"nothing was changed: {why}",
+        tr("nothing was changed: {why}", why=why),
         where=node.name,
-        next="fix what redkeep status shows, then run the command again",
+        next=tr("fix what redkeep status shows, then run the command again"),
     )

@@ -39,9 +39,9 @@ async def set_settings(context: Context, step: Step) -> None:
     for name, answer in zip(names, await client.pipeline(commands), strict=False):
         if isinstance(answer, ReplyError):
             raise EngineError(
-                f"the server refuses the setting {name}: {answer.what}",
+                tr("the server refuses the setting {name}: {reason}", name=name, reason=answer.what),
                 where=node.name,
-                next="change or remove it in the deployment file",
+                next=tr("change or remove it in the deployment file"),
             )
 
 
@@ -86,7 +86,7 @@ async def set_users(context: Context, step: Step) -> None:
             raise EngineError(
                 tr("{command} failed: {reason}", command=" ".join(command[:3]), reason=answer.what),
                 where=node.name,
-                next="see redkeep log",
+                next=tr("see redkeep log"),
             )
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from redkeep.errors import EngineError, RedkeepError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
@@ -95,7 +96,13 @@ async def _prepare_target(
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
         async with context.move_state.function_locks[target.name]:
             if slots and await _copy_functions(sender, receiver):
-                context.note(f"copied the functions (FUNCTION LOAD) from {source.name} to {target.name}")
+                context.note(
+                    tr(
+                        "copied the functions (FUNCTION LOAD) from {source} to {target}",
+                        source=source.name,
+                        target=target.name,
+                    )
+                )
         slots_with_stray_keys = list(await receiver.slots_with_keys(slots))
     if slots_with_stray_keys:
         async with context.move_state.reserve("migrate", source.name, target.name):
@@ -138,7 +145,11 @@ async def _try_atomic(
             await move_atomically(context, source, target, part, stop)
         except ReplyError as error:
             context.note(
-                f"{source.name} does not migrate atomically ({error.what}): moving key by key instead"
+                tr(
+                    "{source} does not migrate atomically ({reason}): moving key by key instead",
+                    source=source.name,
+                    reason=error.what,
+                )
             )
             return [slot for rest in parts[number:] for slot in rest]
         context.move_state.methods.add("atomic")
@@ -163,8 +174,15 @@ async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
         await target.all([("FUNCTION", "RESTORE", payload)])
     except ReplyError as error:
         raise EngineError(
-            f"{target.name} cannot load the functions of {source.name}: {error.what}",
-            where=f"FUNCTION LIST on {source.name}",
-            next="delete unused functions (FUNCTION DELETE), or load them on the target, then run the command again",
+            tr(
+                "{target} cannot load the functions of {source}: {reason}",
+                target=target.name,
+                source=source.name,
+                reason=error.what,
+            ),
+            where=tr("FUNCTION LIST on {source}", source=source.name),
+            next=tr(
+                "delete unused functions (FUNCTION DELETE), or load them on the target, then run the command again"
+            ),
         ) from error
     return True

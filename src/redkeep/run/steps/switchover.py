@@ -13,6 +13,7 @@ import asyncio
 from contextlib import suppress
 
 from redkeep.errors import EngineError, NodeUnreachable, RefusedError, ReplyError, WireError
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
@@ -116,9 +117,15 @@ async def _wait_until_known_as_replica(
 
     if not await becomes_true(known, within=context.spec.timing.detection_ms / 1000 + VOTE_LIMIT, poll=0.1):
         raise RefusedError(
-            f"too few primaries list {new.name} as a replica of {old.name}; {old.name} is still the primary",
-            where=f"shard {old.shard + 1}",
-            next="run redkeep check to find the nodes that cannot reach each other, then run the command again",
+            tr(
+                "too few primaries list {new} as a replica of {old}; {old} is still the primary",
+                new=new.name,
+                old=old.name,
+            ),
+            where=tr("shard {shard}", shard=old.shard + 1),
+            next=tr(
+                "run redkeep check to find the nodes that cannot reach each other, then run the command again"
+            ),
         )
 
 
@@ -128,9 +135,16 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
     if not await becomes_true(lambda: reports_primary(context, new), within=VOTE_LIMIT, poll=POLL):
         raise RefusedError(
-            f"{new.name} is not elected after {VOTE_LIMIT:.0f} s; {await current_roles(context, old.shard)}",
-            where=f"shard {old.shard + 1}",
-            next="check with redkeep status that most primaries are up and connected, then run the command again",
+            tr(
+                "{new} is not elected after {vote_limit:.0f} s; {roles}",
+                new=new.name,
+                vote_limit=VOTE_LIMIT,
+                roles=await current_roles(context, old.shard),
+            ),
+            where=tr("shard {shard}", shard=old.shard + 1),
+            next=tr(
+                "check with redkeep status that most primaries are up and connected, then run the command again"
+            ),
         )
 
 
@@ -162,7 +176,11 @@ async def _wait_until_voters_can_vote(context: Context, old: DesiredNode) -> Non
     wait = seconds_between_votes - max(link_ages, default=0) + 1
     if wait > 0:
         context.note(
-            f"{old.name} has just become primary; waiting {wait:.0f} s until the other primaries can vote again"
+            tr(
+                "{old} has just become primary; waiting {wait:.0f} s until the other primaries can vote again",
+                old=old.name,
+                wait=wait,
+            )
         )
         await asyncio.sleep(wait)
 
@@ -189,9 +207,14 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
     async with in_background(request_acks()):
         if not await becomes_true(ended, within=FOLLOW_LIMIT, poll=POLL):
             raise EngineError(
-                f"{old.name} is still switching over to {new.name} after {FOLLOW_LIMIT:.0f} s",
-                where=f"shard {old.shard + 1}",
-                next="run FAILOVER ABORT on the primary, then run the command again",
+                tr(
+                    "{old} is still switching over to {new} after {follow_limit:.0f} s",
+                    old=old.name,
+                    new=new.name,
+                    follow_limit=FOLLOW_LIMIT,
+                ),
+                where=tr("shard {shard}", shard=old.shard + 1),
+                next=tr("run FAILOVER ABORT on the primary, then run the command again"),
             )
     try:
         promoted = await reports_primary(context, new)
@@ -200,9 +223,14 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
         promoted = True
     if not promoted:
         raise RefusedError(
-            f"{new.name} did not catch up within {CATCH_UP_MS} ms; {await current_roles(context, old.shard)}",
-            where=f"shard {old.shard + 1}",
-            next="wait until there are fewer writes, then run the command again",
+            tr(
+                "{new} did not catch up within {catch_up_ms} ms; {roles}",
+                new=new.name,
+                catch_up_ms=CATCH_UP_MS,
+                roles=await current_roles(context, old.shard),
+            ),
+            where=tr("shard {shard}", shard=old.shard + 1),
+            next=tr("wait until there are fewer writes, then run the command again"),
         )
     # The new primary first: its configuration file still says replicaof, and it might restart at any moment.
     for node in (new, old):
@@ -223,7 +251,13 @@ async def repoint_replicas(context: Context, new: DesiredNode) -> None:
             except WireError as error:
                 context.fleet.drop(node)
                 if last_try:
-                    context.note(f"{node.name} could not be pointed to the new primary: {error.what}")
+                    context.note(
+                        tr(
+                            "{node} could not be pointed to the new primary: {reason}",
+                            node=node.name,
+                            reason=error.what,
+                        )
+                    )
 
 
 async def _repoint(context: Context, node: DesiredNode, new: DesiredNode) -> None:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 
 from redkeep.errors import EngineError
+from redkeep.messages import tr
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import is_primary
@@ -45,7 +46,7 @@ class SwitchoverEnd:
             await self._read_roles()
             return False
 
-        await self._wait(agreed, lambda: "not all Sentinels report it", poll=0.02)
+        await self._wait(agreed, lambda: tr("not all Sentinels report it"), poll=0.02)
 
     async def wait_for_replicas(self) -> None:
         """Waits until the shard's working servers replicate from the new primary, and the Sentinels are idle."""
@@ -66,15 +67,24 @@ class SwitchoverEnd:
             if waiting or not await sentinels_idle(self.context):
                 return False
             for name in behind:
-                state = "has no link to it" if isinstance(views[name], NodeView) else "does not answer"
+                state = (
+                    tr("has no link to it") if isinstance(views[name], NodeView) else tr("does not answer")
+                )
                 self.context.note(
-                    f"{self.new.name} is the primary, but {name} {state}. For the reason: redkeep check"
+                    tr(
+                        "{new} is the primary, but {name} {state}. For the reason: redkeep check",
+                        new=self.new.name,
+                        name=name,
+                        state=state,
+                    )
                 )
             return True
 
         def missing() -> str:
             return (
-                f"{', '.join(waiting)} does not follow it" if waiting else "a Sentinel is still in a failover"
+                tr("{waiting} does not follow it", waiting=", ".join(waiting))
+                if waiting
+                else tr("a Sentinel is still in a failover")
             )
 
         await self._wait(settled, missing, poll=0.05)
@@ -85,7 +95,7 @@ class SwitchoverEnd:
         async def answers() -> bool:
             return self.new in _primaries(self.context, await self._read_roles(), self.new.shard)
 
-        await self._wait(answers, lambda: "it does not answer reliably", poll=0.05)
+        await self._wait(answers, lambda: tr("it does not answer reliably"), poll=0.05)
 
     async def _wait(
         self, condition: Callable[[], Awaitable[bool]], missing: Callable[[], str], *, poll: float
@@ -93,9 +103,15 @@ class SwitchoverEnd:
         if not await becomes_true(condition, within=FOLLOW_LIMIT, poll=poll):
             roles = await current_roles(self.context, self.new.shard)
             raise EngineError(
-                f"the switchover to {self.new.name} is not complete after {FOLLOW_LIMIT:.0f} s: {missing()}; {roles}",
-                where=f"shard {self.new.shard + 1}",
-                next="redkeep check shows the reason; then run the command again to finish",
+                tr(
+                    "the switchover to {new} is not complete after {follow_limit:.0f} s: {missing}; {roles}",
+                    new=self.new.name,
+                    follow_limit=FOLLOW_LIMIT,
+                    missing=missing(),
+                    roles=roles,
+                ),
+                where=tr("shard {shard}", shard=self.new.shard + 1),
+                next=tr("redkeep check shows the reason; then run the command again to finish"),
             )
 
     async def _read_roles(self) -> Views:
@@ -118,10 +134,14 @@ class SwitchoverEnd:
         # Without Sentinels, a new primary that only stopped keeps its role, and the next run finishes the switchover.
         may_return = context.spec.mode == "standalone" and not answers and not primaries
         raise (EngineError if may_return else SwitchoverUndone)(
-            f"{new.name} {'lost its role' if answers else 'stopped answering'} after its promotion; "
-            f"{_describe(primaries)}",
-            where=f"shard {new.shard + 1}",
-            next="redkeep log shows what happened, and redkeep status shows the current roles",
+            tr(
+                "{new} {event} after its promotion; {roles}",
+                new=new.name,
+                event=tr("lost its role") if answers else tr("stopped answering"),
+                roles=_describe(primaries),
+            ),
+            where=tr("shard {shard}", shard=new.shard + 1),
+            next=tr("redkeep log shows what happened, and redkeep status shows the current roles"),
         )
 
     def _failing_for(self, name: str, seconds: float) -> bool:
@@ -160,11 +180,13 @@ def _primaries(context: Context, views: Views, shard: int) -> list[DesiredNode]:
 
 def _describe(primaries: list[DesiredNode]) -> str:
     if len(primaries) > 1:
-        return f"{' and '.join(n.name for n in primaries)} each report being the primary"
+        return tr(
+            "{primaries} each report being the primary", primaries=" and ".join(n.name for n in primaries)
+        )
     return (
-        f"{primaries[0].name} is the primary"
+        tr("{node} is the primary", node=primaries[0].name)
         if primaries
-        else "no server of the shard answers as the primary"
+        else tr("no server of the shard answers as the primary")
     )
 
 

@@ -17,6 +17,7 @@ from contextlib import suppress
 
 from redkeep.errors import EngineError, RefusedError, ReplyError
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.process import ProcessFacts
@@ -87,10 +88,12 @@ async def add_users(context: Context, step: Step) -> None:
             for command, answer in zip(batch, answers, strict=True):
                 if isinstance(answer, ReplyError):
                     raise EngineError(
-                        f"{' '.join(command[:2])} failed: {answer.what}",
+                        tr("{command} failed: {reason}", command=" ".join(command[:2]), reason=answer.what),
                         where=node.name,
-                        next="let the server's user write to its configuration file and folder, "
-                        "then run redkeep apply again",
+                        next=tr(
+                            "let the server's user write to its configuration file and folder, "
+                            "then run redkeep apply again"
+                        ),
                     )
 
 
@@ -133,7 +136,7 @@ async def take_over(context: Context, step: Step) -> None:
         problem := bus_problem(view.engine, node.engine)
     ):  # known only after the installation
         raise RefusedError(
-            problem, where=node.name, next="edit the deployment file, and run redkeep apply again"
+            problem, where=node.name, next=tr("edit the deployment file, and run redkeep apply again")
         )
     await validate_settings(context, node)
     await context.run_as_server_user(node, f"{shlex.quote(node.command[0])} --version")
@@ -152,8 +155,12 @@ async def take_over(context: Context, step: Step) -> None:
         copy = await _data_to_copy(context, node, view, with_data=node.name not in outdated)
         # Report this now. If Redkeep is interrupted, the host finishes the step, and the next run skips it.
         context.note(
-            f"{node.name}: the old data stays in {' and '.join(_data_files(view, process))}. "
-            "Once all new servers work, you can delete these files, but not their folder"
+            tr(
+                "{node}: the old data stays in {files}. "
+                "Once all new servers work, you can delete these files, but not their folder",
+                node=node.name,
+                files=" and ".join(_data_files(view, process)),
+            )
         )
     name = node.paths.own_config.rpartition("/")[2]
     await host.write([RemoteFile(f"{staged}/{name}", config, 0o600, user)], user=user)
@@ -161,18 +168,26 @@ async def take_over(context: Context, step: Step) -> None:
     is_last = sum(n.name in context.observed.adopted for n in context.desired.on(node.host)) == 1
     for line in process.starters.unclear if is_last else ():
         context.note(
-            f"{node.host}: {line} was not changed, because it might start other servers. The old server ends at once "
-            "if that command starts it"
+            tr(
+                "{host}: {line} was not changed, because it might start other servers. The old server ends at once "
+                "if that command starts it",
+                host=node.host,
+                line=line,
+            )
             if process.starters.own_config
-            else f"warning  {node.host}: {line} was not changed, and might start an old server on the port of a new "
-            "one at the next boot. Remove the servers that were taken over from it"
+            else tr(
+                "warning  {host}: {line} was not changed, and might start an old server on the port of a new "
+                "one at the next boot. Remove the servers that were taken over from it",
+                host=node.host,
+                line=line,
+            )
         )
     await wait_until_ready(context, node)
     if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
         raise EngineError(
-            f"{node.name} runs, but is not in sync",
+            tr("{node} runs, but is not in sync", node=node.name),
             where=node.host,
-            next="see redkeep check, then run redkeep apply again",
+            next=tr("see redkeep check, then run redkeep apply again"),
         )
     await wait_for_others(context, node, ignore=outdated)
     if not node.sentinel and context.spec.persistence == "none":
@@ -216,15 +231,15 @@ async def _replace(context: Context, node: DesiredNode, process: ProcessFacts, c
         f"systemctl enable -q {unit} && sync /etc/systemd/system/multi-user.target.wants && systemctl start {unit}; "
         f"tail -n 5 {paths.folder}/takeover.log; [ -e {paths.own_config} ]",
         timeout=REPLACE_LIMIT,
-        title=f"replacing {node.name}",
+        title=tr("replacing {node}", node=node.name),
         check=False,
     )
     if not result.ok:
         raise EngineError(
-            f"{node.name} could not be replaced, and the old server goes on: "
+            tr("{node} could not be replaced, and the old server goes on: ", node=node.name)
             + " ".join((result.stdout or result.stderr).split())[-300:],
             where=f"{node.host}: {paths.folder}/takeover.log",
-            next="fix that, and run redkeep apply again",
+            next=tr("fix that, and run redkeep apply again"),
         )
     context.fleet.logins.pop(node.name, None)
     context.fleet.old_addresses.pop(node.name, None)
@@ -283,14 +298,21 @@ async def _data_to_copy(
     facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:
         raise RefusedError(
-            "there is not enough disk space to copy the server's data",
-            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {2 * view.memory // 1024**2} MiB needed",
-            next="free disk space, and run redkeep apply again",
+            tr("there is not enough disk space to copy the server's data"),
+            where=tr(
+                "{host}: {disk_free} MiB free, {needed} MiB needed",
+                host=node.host,
+                disk_free=facts.disk_free // 1024**2,
+                needed=2 * view.memory // 1024**2,
+            ),
+            next=tr("free disk space, and run redkeep apply again"),
         )
     is_primary = await reports_primary(context, node)
     if is_primary != (view.role == "primary"):
         raise EngineError(
-            f"{node.name} has changed its role meanwhile", where=node.host, next="run redkeep apply again"
+            tr("{node} has changed its role meanwhile", node=node.name),
+            where=node.host,
+            next=tr("run redkeep apply again"),
         )
     # Servers that were started in one folder overwrite each other's snapshot.
     for other in context.desired.on(node.host):

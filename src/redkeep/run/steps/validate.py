@@ -70,9 +70,11 @@ async def validate_settings(context: Context, node: DesiredNode) -> None:
         setting, reason = rejected
         line = f"{setting} {settings.get(setting, '')}".rstrip()
         raise EngineError(
-            f"{node.engine} refuses the setting {line}: {reason}",
-            where=f"settings: {setting}, tried on {node.host}",
-            next="correct or remove it in the deployment file, and run redkeep apply again; the setting was not written",
+            tr("{engine} refuses the setting {line}: {reason}", engine=node.engine, line=line, reason=reason),
+            where=tr("settings: {setting}, tried on {host}", setting=setting, host=node.host),
+            next=tr(
+                "correct or remove it in the deployment file, and run redkeep apply again; the setting was not written"
+            ),
         )
 
 
