@@ -12,9 +12,12 @@ from pathlib import Path
 import pytest
 import redis
 
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.pki import Pki
 from tests.cli import Redkeep
 from tests.live.servers import available, running, until
 from tests.live.site import NO_RETRY, Site
+from tests.live.test_tls_live import settings
 from tests.live.writer import Writer
 from tests.ports import free_block
 
@@ -227,3 +230,27 @@ def test_an_application_is_migrated_without_a_restart(tmp_path: Path, mode: str,
         assert writer.lost() == []
         assert server() in site.servers
         assert site.apply() == []
+
+
+@pytest.mark.long
+def test_the_proxy_stands_before_an_old_server_with_tls_and_another_password(tmp_path: Path) -> None:
+    folder = tmp_path / "old"
+    (tmp_path / "theirs").mkdir()
+    config = settings(Pki(LocalState(tmp_path / "theirs/redkeep.yaml", "old")), folder, "old", clients="yes")
+    files = [f"--ca={folder}/ca.crt", f"--cert={folder}/host.crt", f"--key={folder}/host.key"]
+    with (
+        running(available()[0], folder, f"{config}requirepass old-secret\n", tls=True) as old,
+        deployed(tmp_path, "standalone", 1) as site,
+    ):
+        first = site.run(
+            "migrate", f"rediss://:old-secret@127.0.0.1:{old.port}", *files, "--copy", "--yes"
+        ).ok()
+        assert "different passwords" in " ".join(first.stderr.split())
+        assert site.application("old-secret").set("key", "value")
+        site.run("migrate", "--cancel", *READY).ok()
+        site.run("migrate", "--cancel", *READY).error(2, "no migration")
+        assert site.application("old-secret").get("key") == "value"
+        assert site.run("migrate", "--finish", "--yes").status == 4
+        site.run("migrate", "--finish", *READY).ok()
+        assert site.application().get("key") is None
+        assert not (site.proxy_folder / "old-client.pem").exists()

@@ -18,7 +18,7 @@ from redkeep.migrate.lostkeys import lost_keys
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor, warn_about_old_members
 from redkeep.migrate.opening import open_sides
-from redkeep.migrate.proxies import cancel_front, leave_old_server
+from redkeep.migrate.proxies import finish_cancelled, leave_old_server
 from redkeep.migrate.record import forget_migration
 from redkeep.migrate.replicate import become_replica, promote
 from redkeep.migrate.result import MigrationResult
@@ -34,6 +34,8 @@ async def finish(
     spec: Spec, file: Path, access: Access, *, approve: Approve, emit: Emit, accept_loss: bool = False
 ) -> MigrationResult:
     """Ends the migration. After this, applications cannot return to the old server."""
+    if spec.endpoint and (left := await finish_cancelled(spec, file, approve)):
+        return MigrationResult("finished", left, way_back=False)
     async with open_sides(
         spec, file, approve, emit, access=access, ending=True, accept_loss=accept_loss
     ) as sides:
@@ -180,8 +182,6 @@ async def cancel(
     spec: Spec, file: Path, access: Access, *, approve: Approve, emit: Emit, accept_loss: bool = False
 ) -> MigrationResult:
     """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
-    if spec.endpoint and (left := await cancel_front(spec, file, approve)):
-        return MigrationResult("finished", left, way_back=False)
     async with open_sides(
         spec, file, approve, emit, access=access, ending=True, without_old=accept_loss
     ) as sides:

@@ -42,7 +42,7 @@ async def stand_in_front(sides: Sides) -> None:
                 address=Address(before.host, before.port),
             ),
             where=str(deployment.file),
-            next=tr("to lead it to the deployment first: redkeep migrate --cancel"),
+            next=tr("to lead it to the deployment first: redkeep migrate --finish"),
         )
     if not deployment.proxies.recorded:
         text = tr(

@@ -50,8 +50,8 @@ async def leave_old_server(deployment: Deployment) -> None:
         await update_proxies(deployment)
 
 
-async def cancel_front(spec: Spec, file: Path, approve: Approve) -> str:
-    """For --cancel without a migration: leads the proxies to the deployment. Returns the server that they leave, if any."""
+async def finish_cancelled(spec: Spec, file: Path, approve: Approve) -> str:
+    """For --finish after --cancel: leads the proxies to the deployment. Returns the server that they leave, if any."""
     async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         old = deployment.old_server
         if old is None or MIGRATE in deployment.unfinished.requests:

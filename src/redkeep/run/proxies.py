@@ -18,6 +18,7 @@ from redkeep.errors import HostError, HostUnreachable
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.hostkeys import HostKeys
+from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import host_key_prompt, open_hosts
 from redkeep.hosts.shell import sections
 from redkeep.hostscripts import invocation, script
@@ -95,10 +96,12 @@ class Proxies:
             if name in sessions.hosts or name in sessions.failed:
                 continue
             computer = self.recorded.get(name, record).computer
-            if any(host.name == name for host in self.spec.hosts):
+            if record.ssh == LOCAL and computer in ("", socket.gethostname()):
+                sessions.hosts[name] = LocalHost(name, sudo=False, server_user=self.layout(name).user)
+            elif any(host.name == name for host in self.spec.hosts):
                 sessions.hosts[name] = self.fleet.hosts[name]
                 sessions.failed |= {name: self.fleet.failed[name]} if name in self.fleet.failed else {}
-            elif record.ssh == LOCAL and computer not in ("", socket.gethostname()):
+            elif record.ssh == LOCAL:
                 sessions.failed[name] = HostUnreachable(
                     tr("the host `local` is the computer {computer}", computer=computer)
                 )

@@ -53,7 +53,7 @@ def front_lines(deployment: Deployment) -> Iterator[str]:
     if (old := deployment.old_server) and MIGRATE not in deployment.unfinished.requests:
         yield tr(
             "the endpoint still leads to {address}, the old server of a cancelled migration. "
-            "To lead it to this deployment: redkeep migrate --cancel",
+            "To lead it to this deployment: redkeep migrate --finish",
             address=Address(old.host, old.port),
         )
 

@@ -169,10 +169,11 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
             text = tr("The migration was cancelled. Applications keep using {source}.", source=result.source)
             if result.endpoint:
                 text += tr(
-                    "\nThe endpoint {endpoint} still leads there. To lead it to the deployment,",
+                    "\nThe endpoint {endpoint} still leads there.\n"
+                    "To lead it to the deployment: redkeep migrate --finish{into_option}",
                     endpoint=result.endpoint,
+                    into_option=into_option,
                 )
-                text += tr("\nrun this again: redkeep migrate --cancel{into_option}", into_option=into_option)
             if needs_apply:
                 text += tr(
                     "\nTo use the new deployment for something else, run redkeep apply{file_option}",

@@ -3,7 +3,8 @@
 # new start of PROGRAM. LOADED is set if it uses them already. UNIT is empty without systemd.
 #include endpoint/process.sh
 set -e
-"$PROGRAM" -c -f "$FOLDER/haproxy.cfg" >&2
+fail() { grep -F '[ALERT]' | head -n 1 >&2 && exit 1; }
+output=$("$PROGRAM" -c -f "$FOLDER/haproxy.cfg" 2>&1) || echo "$output" | fail
 if [ "$UNIT" ]; then
     [ -z "$NEW_UNIT" ] || systemctl daemon-reload
     systemctl enable -q "$UNIT"
@@ -17,5 +18,5 @@ else
     stop_proxy
     (umask 077 && mkdir -p "$FOLDER/run")
     "$PROGRAM" -W -D -C "$FOLDER/run" -p "$FOLDER/run/pid" -f "$FOLDER/haproxy.cfg" </dev/null >"$FOLDER/run/log" 2>&1 ||
-        { grep -F '[ALERT]' "$FOLDER/run/log" | head -n 1 >&2 && exit 1; }
+        fail <"$FOLDER/run/log"
 fi

@@ -84,8 +84,10 @@ class ProxyConfig(Value):
         tls = f' ssl verify required ca-file "{layout.ca}"' if self.ca else ""
         targets = {n.name: f"{Address(n.network.for_clients, n.port)}{tls}" for n in nodes if not n.sentinel}
         if old := self.old:
-            targets[OLD_SERVER] = f"{Address(old.host, old.port)} init-addr libc,none"
+            targets[OLD_SERVER] = str(Address(old.host, old.port))
             targets[OLD_SERVER] += f' ssl verify required ca-file "{layout.old_ca}"' if old.ca else ""
+            if old.ca and ":" not in old.host and not old.host[-1].isdigit():  # verifies the name too
+                targets[OLD_SERVER] += f" sni str({old.host})"
             targets[OLD_SERVER] += f' crt "{layout.old_certificate}"' if old.certificate else ""
         # A stall that the Sentinels tolerate must not close the applications' connections.
         patience = max(2000, self.spec.timing.detection_ms)
@@ -242,6 +244,7 @@ SyslogIdentifier={layout.unit.removesuffix(".service")}
 KillMode=mixed
 SuccessExitStatus=143
 Restart=always
+RestartSec=500ms
 LimitNOFILE={OPEN_FILES}
 OOMScoreAdjust=-500
 NoNewPrivileges=true
