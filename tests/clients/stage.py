@@ -40,6 +40,7 @@ drills: allowed
 VARIANTS = {
     "": "",
     "tls": "tls: true\n",
+    "prefix": 'application: {enabled: false}\naccounts: {shop: {keys: ["shop:*"], channels: ["*"]}}\n',
     "account": "application: {enabled: false}\naccounts: {shop: {database: 2}}\n",
 }
 

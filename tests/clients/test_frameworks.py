@@ -228,3 +228,13 @@ def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str,
         wait_healthy(dict.fromkeys(programs, 0))
         with stage.fault("kill", stage.tags[0]):
             wait_healthy({n: len(p.lines) for n, p in programs.items()})
+
+
+@pytest.mark.long
+def test_frameworks_keep_to_the_prefix_of_their_account(tmp_path: Path) -> None:
+    with staged("standalone", tmp_path, VARIANTS["prefix"]) as stage:
+        for project in (
+            p for p in QUICK if p.name in ("celery", "bullmq", "flask-caching") and not p.missing()
+        ):
+            with running(project, stage, tmp_path / project.name) as program:
+                assert program.hello() == "hello 0"

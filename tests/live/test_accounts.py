@@ -193,6 +193,9 @@ OLD_USERS = """\
 user shop on >shop-pw ~shop:* &shop:* +@all
 user svc:reader on >reader-pw ~* +@read +ping
 user mixed on >mixed-pw ~a:* %R~b:* +get +set (~c:* +del)
+user first on >first-pw ~* -@all +select|0 +get +set
+user scripts on >scripts-pw ~a:* +@read +eval
+user setter on >setter-pw ~a:* +@all -@write +set
 user open on nopass ~public:* +get
 user replicator on >repl-pw +psync +replconf +ping
 """
@@ -224,7 +227,13 @@ def test_migrate_keeps_the_passwords_of_old_users(tmp_path: Path) -> None:
             until(lambda: login(site.port, "shop", "shop-pw").set("shop:2", "x"))  # noqa: B023
             reader, mixed = login(site.port, "svc:reader", "reader-pw"), login(site.port, "mixed", "mixed-pw")
             assert (reader.get("shop:2"), mixed.get("a:1")) == ("x", "y")
-            for client, command in ((reader, "SET a:1 x"), (mixed, "SET b:1 x"), (mixed, "DEL a:1")):
+            first, scripts, setter = (login(site.port, n, f"{n}-pw") for n in ("first", "scripts", "setter"))
+            assert scripts.eval("return redis.call('GET', KEYS[1])", 1, "a:1") == "y"
+            assert setter.set("a:2", "x")
+            for client, command in (
+                *((reader, "SET a:1 x"), (mixed, "SET b:1 x"), (mixed, "DEL a:1"), (mixed, "SELECT 1")),
+                *((first, "SELECT 1"), (scripts, "DEL a:1"), (setter, "HEXPIRE a:1 0 FIELDS 1 f")),
+            ):
                 with pytest.raises(redis.exceptions.NoPermissionError):
                     client.execute_command(*command.split())
             site.run("migrate", "--finish", *READY).ok()

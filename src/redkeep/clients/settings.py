@@ -43,6 +43,8 @@ class ConnectionDetails(Value):
     #: empty for the user ``default``
     account: str = ""
     database: int = 0
+    #: the start of all keys of the account, for libraries that choose the names of their keys
+    prefix: str = ""
     #: whether the one address in ``servers`` is that of a proxy, which follows failovers
     is_endpoint: bool = False
 
@@ -140,6 +142,7 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
         "user": details.account or "default",
         "user_in_url": quote(details.account or "default", safe=""),
         "database": details.database,
+        "prefix": details.prefix,
         "db_argument": f"db={details.database}, " if details.database else "",
         "password_in_variable": password_in_variable,
         "password_argument": "password, " if details.needs_password else "",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,6 +13,7 @@ from redkeep.clients.settings import ConnectionDetails, SettingsFile, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.model.deploymentfile.accounts import EVERYTHING, Account
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.values import Value
@@ -25,6 +28,8 @@ class ClientSettings(Value):
     library: Library
     mode: str
     files: tuple[SettingsFile, ...]
+    #: what the application must do to stay within the patterns of its account
+    notes: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -35,6 +40,7 @@ class ClientSettings(Value):
             "mode": self.mode,
             "password_variable": PASSWORD_VARIABLE,
             "files": [file.as_json() for file in self.files],
+            **({"notes": self.notes} if self.notes else {}),
         }
 
 
@@ -105,7 +111,37 @@ async def client(
         timeouts=client_timeouts(spec.timing),
         account=account,
         database=urls.database,
+        prefix=_prefix(spec.accounts[account]) if account in spec.accounts else "",
     )
     if proxy:
         details = replace(details, mode="standalone", servers=(proxy,), sentinels=(), ca="", is_endpoint=True)
-    return ClientSettings(library, details.mode, settings(library, details))
+    notes = _notes(account, spec.accounts[account], library) if account in spec.accounts else ()
+    return ClientSettings(library, details.mode, settings(library, details), tuple(notes))
+
+
+def _prefix(account: Account) -> str:
+    """Returns the start of the first pattern such as ``shop:*``, if it needs no quoting in any language."""
+    return next((pattern[:-1] for pattern in account.keys if re.fullmatch(r"[\w.:/-]+\*", pattern)), "")
+
+
+def _notes(name: str, account: Account, library: Library) -> Iterator[str]:
+    if account.keys != EVERYTHING:
+        keys = " ".join(account.keys)
+        yield tr(
+            "The account {name} can only use the keys {keys}. All keys of the application must match.",
+            name=name,
+            keys=keys,
+        )
+        if library.name == "sidekiq":
+            yield tr("Sidekiq has no prefix for its keys: give its account a `database` instead of `keys`.")
+        elif library.name == "django":
+            yield tr(
+                "cache.clear() sends FLUSHDB, which is refused. If you need it, "
+                "give the account a `database` instead of `keys`."
+            )
+        elif library.language == "spring":
+            yield tr(
+                "Write the prefix into spring.cache.redis.key-prefix, and into the namespace of Spring Session."
+            )
+    if library.name == "celery" and account.channel_patterns != EVERYTHING:
+        yield tr('Celery\'s workers subscribe to patterns of their own: give the account channels: ["*"].')

@@ -8,7 +8,7 @@ import typer
 
 from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption, JsonOption
-from redkeep.cli.output import err, show
+from redkeep.cli.output import err, show, wrapped
 from redkeep.cli.running import run
 from redkeep.messages import joined, tr
 from redkeep.messages.translation import translated
@@ -60,6 +60,8 @@ def client(
     if stack:  # the version is reported in the form in which it was requested
         document["library"] = library.name.removesuffix(f"-{library.stack}")
     show(document, json, lambda _: _text(settings))
+    for note in () if json else settings.notes:
+        err(wrapped(note))
 
 
 def _text(settings: ClientSettings) -> str:

@@ -1,6 +1,6 @@
 """Turns the ACL users of an old server into accounts of the deployment file, and names what an account cannot express.
 
-An account never gets a key or a channel that its user did not have.
+An account never gets a pattern that its user did not have.
 """
 
 from __future__ import annotations
@@ -62,7 +62,9 @@ def _converted(user: Rights, old: Engine, new: Engine, *, sentinels: bool, from_
         return OldUser(user.name, "", reason)
     only_reads = bool(user.keys) and all(rule.startswith("%R~") for rule in user.keys)
     had -= commands_in("@write") if only_reads else frozenset()
-    read_only = bool(user.keys) and not comparable(had, old) & commands_in("@write")
+    # A read-only account cannot pass keys to these commands.
+    writing = commands_in("@write") | (set() if only_reads else {"eval", "evalsha", "fcall"})
+    read_only = bool(user.keys) and not comparable(had, old) & writing
     prefixes = ("~", "%RW~", "%R~") if read_only else ("~", "%RW~")
     keys = [rule.partition("~")[2] for rule in user.keys if rule.startswith(prefixes)]
     all_channels = not old.supports(Capability.PUBSUB_ACL) or (from_redkeep and "[^_]*" in user.channels)
@@ -75,15 +77,27 @@ def _converted(user: Rights, old: Engine, new: Engine, *, sentinels: bool, from_
         for p in channels
         if _is_valid(p) and not (sentinels and Account(channels=(p,)).names_channel(HELLO))
     ]
-    entry |= {"database": int(user.databases[0])} if user.databases else {}
-    lists, lost = _command_lists(Account(**entry), had, old, new, had_all=rules[:1] == ["+@all"])
+    selectable = _selectable_databases(rules, old)
+    if user.databases or (selectable == {"0"} and new.supports(Capability.ACL_DATABASES)):
+        entry["database"], selectable = int(user.databases[0]) if user.databases else 0, None
+    lists, lost = _command_lists(Account(**entry), had, rules, old, new)
+    if selectable == set():
+        lists["deny"] = [*lists.get("deny", ()), "select"]
     entry |= lists | {"password_sha256": list(user.hashes)}
     missing = [r for r in user.keys if not r.startswith(prefixes) or r.partition("~")[2] not in entry["keys"]]
     missing += [f"&{pattern}" for pattern in channels if pattern not in entry["channels"]]
-    missing += [rule for rule in rules if not commands_in(rule[1:]) and rule != "+stralgo" and rule[0] == "+"]
+    added = (rule for rule in rules if rule[0] == "+" and not rule.startswith(("+stralgo", "+select|")))
+    missing += [rule for rule in added if not commands_in(rule[1:])]
     parts = [tr("the account lacks the rules {rules}", rules=" ".join(missing))] if missing else []
     if user.selectors and not from_redkeep:
         parts.append(tr("the account lacks the rules in parentheses (selectors)"))
+    if selectable:
+        parts.append(
+            tr(
+                "the account can select every database, not only {numbers}",
+                numbers=listed(sorted(selectable)),
+            )
+        )
     if lost:
         parts.append(
             tr(
@@ -93,6 +107,18 @@ def _converted(user: Rights, old: Engine, new: Engine, *, sentinels: bool, from_
         )
     text = ", ".join(f"{key}: {json.dumps(value, ensure_ascii=False)}" for key, value in entry.items())
     return OldUser(user.name, f"{{{text}}}", joined("; ", parts), user.hashes)
+
+
+def _selectable_databases(rules: list[str], old: Engine) -> set[str] | None:
+    """Returns the arguments that SELECT may have, as in ``+select|1``; ``None`` if it may have any."""
+    category = "@connection" if old.supports(Capability.ACL_SUBCOMMANDS) else "@keyspace"
+    numbers: set[str] | None = set()
+    for rule in rules:
+        if rule[1:] in ("@all", "@fast", category, "select"):
+            numbers = None if rule[0] == "+" else set()
+        elif rule.startswith("+select|") and numbers is not None:
+            numbers.add(rule.partition("|")[2])
+    return numbers
 
 
 def _why_no_account(user: Rights, had: frozenset[str], new: Engine) -> str:
@@ -115,12 +141,14 @@ def _is_valid(pattern: str) -> bool:
 
 
 def _command_lists(
-    plain: Account, had: frozenset[str], old: Engine, new: Engine, *, had_all: bool
+    plain: Account, had: frozenset[str], rules: list[str], old: Engine, new: Engine
 ) -> tuple[dict[str, list[str]], list[str]]:
-    """Returns the shortest ``allow`` and ``deny`` that give ``plain`` the commands ``had``, and those that it cannot get.
+    """Returns the ``allow`` and ``deny`` that give ``plain`` the commands ``had``, and those that it cannot get.
 
     A user with ``+@all`` gets only the usual commands of an application, because it did not ask for the others.
+    The categories that it was denied stay denied, so that the account gets none of their newer commands.
     """
+    had_all = rules[:1] == ["+@all"]
     known = comparable(frozenset(command_categories(old).keys() & command_categories(new).keys()), new)
     known -= set(FOR_LIBRARIES.split())
     had &= known
@@ -129,9 +157,14 @@ def _command_lists(
     possible = frozenset(c for c in command_categories() if not alternative_to(c)) - never
     extra = frozenset() if had_all else (had - usual) & possible
     wanted = (had & usual) | extra
-    by_denying = {"allow": _grouped(extra, known, possible), "deny": _grouped(usual - had, usual)}
-    by_allowing = {"allow": _grouped(wanted, known, possible), "deny": ["@all"]}
-    lists = min(by_denying, by_allowing, key=lambda each: len(each["allow"]) + len(each["deny"]))
+    denied = (
+        [r[1:] for r in rules if r[:2] == "-@" and commands_in(r[1:]) & usual - had] if had_all else ["@all"]
+    )
+    left = usual.difference(*map(commands_in, denied))
+    lists = {
+        "allow": _grouped(wanted - left, known, possible),
+        "deny": [*denied, *_grouped(left - had, usual)],
+    }
     # Those that work with data come first, because an application is most likely to miss them.
     lost = sorted(had - wanted, key=lambda c: (c in commands_in("@admin"), "|" in c, c))
     return {key: words for key, words in lists.items() if words}, lost
