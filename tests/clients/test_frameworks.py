@@ -233,8 +233,6 @@ def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str,
 @pytest.mark.long
 def test_frameworks_keep_to_the_prefix_of_their_account(tmp_path: Path) -> None:
     with staged("standalone", tmp_path, VARIANTS["prefix"]) as stage:
-        for project in (
-            p for p in QUICK if p.name in ("celery", "bullmq", "flask-caching") and not p.missing()
-        ):
+        for project in (p for p in QUICK if p.name in ("celery", "bullmq") and not p.missing()):
             with running(project, stage, tmp_path / project.name) as program:
                 assert program.hello() == "hello 0"

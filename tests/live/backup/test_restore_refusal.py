@@ -18,13 +18,22 @@ ACCOUNTS = 'accounts: {shop: {keys: ["shop:*"]}, reports: {read_only: true}, for
 
 
 @pytest.mark.parametrize(
-    ("build", "ending"),
-    [(VALKEY, "restore"), (DEBIAN, "apply"), (REDIS_6_2, "restore")],
-    ids=["valkey", "apply", "redis-6.2"],
+    ("build", "ending", "auth"),
+    [
+        (VALKEY, "restore", True),
+        (DEBIAN, "apply", True),
+        (REDIS_6_2, "restore", True),
+        (VALKEY, "restore", False),
+    ],
+    ids=["valkey", "apply", "redis-6.2", "no-password"],
 )
-def test_the_refusal_survives_a_restart_and_is_lifted(build, ending, tmp_path):
-    with deployed(tmp_path, build, "standalone", 2, f"replicas: 1\n{ACCOUNTS}") as site:
-        logins = {None: site.password(), **{name: password_of(site, name) for name in ("shop", "reports")}}
+def test_the_refusal_survives_a_restart_and_is_lifted(build, ending, auth, tmp_path):
+    more = "" if auth else "auth: none\nallow_from: [127.0.0.1]\n"
+    with deployed(tmp_path, build, "standalone", 2, f"replicas: 1\n{ACCOUNTS}{more}") as site:
+        logins = {
+            None: site.password() if auth else None,
+            **{name: password_of(site, name) for name in ("shop", "reports")},
+        }
         primary, replica = map(site.admin, site.servers)
 
         def served():
