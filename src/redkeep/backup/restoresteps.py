@@ -101,8 +101,16 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
     if not options.out:
         if not copied.on_disk:
             await save_snapshots(target, emit)
-        differing = f"; {result.different:,} differ" if result.different else ""
-        place.journal(f"restored {result.keys:,} keys ({options.pattern}) from {chosen.id}{differing}")
+        differing = "; " + tr("{count:,} differ", count=result.different) if result.different else ""
+        place.journal(
+            tr(
+                "restored {count:,} keys ({pattern}) from {backup}",
+                count=result.keys,
+                pattern=options.pattern,
+                backup=chosen.id,
+            )
+            + differing
+        )
     if options.replaces_all:
         if plan.owner:
             try:
@@ -150,7 +158,7 @@ async def _replace_all(
         replicas = await close_deployment(target)
         await _flush(target)
         result.unsaved_writes = max(0, await write_commands(target) - writes_before)
-        place.journal(f"deleted all keys, to restore {plan.backup.id}")
+        place.journal(tr("deleted all keys, to restore {backup}", backup=plan.backup.id))
         if result.loaded_files:
             copied = await place.load()
             result.evicted = await evicted_keys(target)

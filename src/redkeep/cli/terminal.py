@@ -169,7 +169,7 @@ class Confirmations:
                 err(tr("Applications must be changed:\n") + bullets(approval.applications))
             sys.stderr.write(wrapped_lines(approval.text + " [yes/no]") + " ")
             sys.stderr.flush()
-            return (await _read_line()).strip().lower() in ("y", "yes", "是")
+            return (await _read_line()).strip().lower() in ("y", "yes", "是", "是的", "好", "确认")
 
 
 def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedError:

@@ -177,6 +177,6 @@ async def _restore(
     written = await write_back(loaded.keys, live, found.missing, to_replace, emit)
     await save_snapshots(live, emit)
     deployment.journal("kept restore").note(
-        f"{written.restored + written.replaced} keys from {found.copy.id}"
+        tr("{count} keys from {copy}", count=written.restored + written.replaced, copy=found.copy.id)
     )
     return replace(written, saved_to=saved)

@@ -81,16 +81,20 @@ class _Filler(Formatter):
         return _translate(format(value, format_spec), self._entries, self._limit)
 
     def vformat(self, format_string: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Leaves out the space beside a value if the value is Chinese too, and a second full stop after it."""
-        result, after_value = "", False
+        """Leaves out the space beside a value if the value was translated too, and a second full stop after it."""
+        result, is_translated = "", False
         for literal, name, spec, conversion in self.parse(format_string):
-            if after_value and is_wide(result[-1:]) and literal[:1] == " " and is_wide(literal[1:2]):
+            is_chinese_before = is_translated and is_wide(result[-1:])
+            if is_chinese_before and literal[:1] == " " and (is_wide(literal[1:2]) or result[-1] in "。？"):
                 literal = literal[1:]
             result += literal.removeprefix("。") if result.endswith("。") else literal
             if name:
                 value = self.format_field(self.convert_field(kwargs[name], conversion), spec or "")
-                tight = literal[-1:] == " " and is_wide(result[-2:-1]) and is_wide(value[:1])
-                result, after_value = (result[:-1] if tight else result) + value, True
+                is_translated = not conversion and value != str(kwargs[name])
+                tight = (
+                    is_translated and literal[-1:] == " " and is_wide(result[-2:-1]) and is_wide(value[:1])
+                )
+                result = (result[:-1] if tight else result) + value
         return result
 
 

@@ -26,6 +26,7 @@ ENTRIES = {
     "one key was copied": "已复制 {count:,} 个键",
     "connection refused": "连接被拒绝",
     "none": "无",
+    "{node} {amount} keys": "{node} 有 {amount} 个键",
     "survival\x04kept": "保留",
     "has {wrong} values": "有 {other} 个值",
 }
@@ -86,6 +87,7 @@ def test_text_of_users_and_servers_stays(chinese):
     assert translated(tr("none")) + translated(tr("connection refused")) == "无连接被拒绝"
     assert translated(tr("host {host} does not answer", host="none")) == "主机 none 无响应"
     assert translated(tr("host {host} does not answer", host="{host.x}")) == "主机 {host.x} 无响应"
+    assert translated(tr("host {host} does not answer", host="深圳")) == "主机 深圳 无响应"
     for text in ("none", "Error on socket for SYNC: Connection refused", "grep 'connection refused' log"):
         assert translated(text) == text
 
@@ -99,6 +101,7 @@ def test_texts_of_another_process_are_recognized(chinese):
     text = "1,200 keys were copied; cannot continue: host a does not answer\n  redkeep apply"
     assert recognized(text) == text
     assert translated(recognized(text)) == "已复制 1,200 个键；无法继续：主机 a 无响应\n  redkeep apply"
+    assert translated(recognized("a:1 5 keys, deleted all keys")) == "a:1 有 5 个键，deleted all keys"
     assert translated(recognized("all keys were copied")) == "all keys were copied"
 
 
