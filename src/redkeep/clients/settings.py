@@ -122,7 +122,7 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
     password_in_variable = details.needs_password and details.password is None
     return {
         "deployment": details.deployment,
-        "library": library.name,
+        "library": library.name + (f" --account {details.account}" if details.account else ""),
         "tested": tested,
         "comment": {"python": "#", "ruby": "#", "spring": "#", "rust": "//!"}.get(library.language, "//"),
         "package": "com.example.demo",

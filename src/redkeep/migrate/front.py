@@ -15,6 +15,7 @@ from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import optional
 from redkeep.migrate.proxies import require_reachable_proxies, update_proxies
+from redkeep.migrate.users import both_accept_default
 from redkeep.model.events import Note
 from redkeep.model.finding import listed
 from redkeep.model.proxy import FRONT, OldServer
@@ -83,6 +84,8 @@ async def _warn(sides: Sides) -> None:
 
 async def _password_problem(sides: Sides) -> str:
     """The proxy passes on what applications send, so both sides must accept the same password."""
+    if not await both_accept_default(sides):
+        return ""  # users.py compares the passwords of accounts
     password, address = sides.deployment.secrets.app, sides.old_address
     if sides.migration.user in ("", "default"):
         same = sides.migration.password == (password or "")

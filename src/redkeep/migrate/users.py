@@ -25,6 +25,12 @@ async def accounts_are_applied(sides: Sides) -> bool:
     return not acl_changes(wanted, await _acl_list(sides.new), sides.new.engine)
 
 
+async def both_accept_default(sides: Sides) -> bool:
+    """Whether the user ``default`` is switched off on neither side, as far as the old server shows."""
+    is_off = any(user.name == APP and not user.on for user in map(Rights.of, await _acl_list(sides.old)))
+    return sides.deployment.spec.application.enabled and not is_off
+
+
 async def missing_logins(sides: Sides) -> list[tuple[str, str, Entry]]:
     """Returns each old user that could not log in to the deployment, why, and the entry of the file that lets it."""
     return list(_missing_logins(sides, await _acl_list(sides.old)))

@@ -30,6 +30,7 @@ from redkeep.state.secrets.rotation import (
     begin_rotation,
     describe_roles,
     finish_rotation,
+    role_title,
     rotating_roles,
     waiting_roles,
 )
@@ -179,7 +180,9 @@ def _select_roles(
     roles = []
     for role in (*ROLES, *accounts, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.secrets_file.external_roles:
-            text = tr("the password of {role} comes from a source set in the deployment file", role=role)
+            text = tr(
+                "the password of {role} comes from a source set in the deployment file", role=role_title(role)
+            )
             hint = tr("change the password at that source, then run redkeep apply")
         elif role == "app" and deployment.secrets.app is None:
             text = tr("the application needs no password (auth: none)")
@@ -198,7 +201,7 @@ def _select_roles(
             )
             raise RefusedError(text, where="tls" if role == CA else key, next=hint)
         if role != CA:
-            emit(Note(tr("{role} is skipped: {reason}", role=role, reason=text)))
+            emit(Note(tr("{role} is skipped: {reason}", role=role_title(role), reason=text)))
     return tuple(roles)
 
 

@@ -159,7 +159,7 @@ def _refused_accounts(checkup: Checkup, accounts: Mapping[str, Account]) -> Iter
         count, minutes = sum(d.count for d in denials), min(d.seconds_ago for d in denials) // 60
         clients = listed((denial.host for denial in denials), 3)
         evidence += tr(
-            " ({count} times, from {clients}), most recently {minutes:.0f} min ago (ACL LOG)",
+            " (refusals: {count}, from {clients}), most recently {minutes:.0f} min ago (ACL LOG)",
             count=count,
             clients=clients,
             minutes=minutes,
@@ -199,6 +199,14 @@ def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> 
         )
     never = frozenset().union(*map(commands_in, account.never_allowed))
     possible = [word for word in words if not alternative_to(word) and not commands_in(word) & never]
+    if (
+        not possible
+        and account.read_only
+        and any(commands_in(word) & commands_in("@write") for word in words)
+    ):
+        return tr(
+            "if the application must write, remove accounts.{name}.read_only and run redkeep apply", name=name
+        )
     if not possible:
         return tr("change the application: this account cannot be allowed that (docs/accounts.md)")
     denied = [word for word in possible if word in account.deny]

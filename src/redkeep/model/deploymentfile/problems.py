@@ -106,7 +106,7 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
 
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
-    if path == ("accounts",):
+    if path[:1] == ("accounts",) and len(path) <= 2:
         return 'accounts: {NAME: {keys: ["PREFIX:*"]}}'
     if path and path[0] != _SECRET_KEY and isinstance(value, str):
         if kind == "int_type" and (number := _REJECTED_NUMBER.fullmatch(value)):

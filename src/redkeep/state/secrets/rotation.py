@@ -28,8 +28,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr, trn
-from redkeep.planning.hostfiles.acl import ROLES, is_application_role
+from redkeep.messages import joined, tr, trn
+from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ROLES, is_application_role
 from redkeep.state.secrets.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
 
@@ -45,7 +45,10 @@ def begin_rotation(secrets: SecretsFile, new: Mapping[str, str], where: str = ""
         if role in secrets.previous:
             command = "redkeep rotate" if role in secrets.phases else "redkeep rotate --finish"
             raise RefusedError(
-                tr("the password of {role} was changed before, and the previous one still works", role=role),
+                tr(
+                    "the password of {role} was changed before, and the previous one still works",
+                    role=role_title(role),
+                ),
                 where=where or tr("password: {role}", role=role),
                 next=tr("finish that change first: {command}; nothing was changed", command=command),
             )
@@ -72,10 +75,15 @@ def rotating_roles(secrets: SecretsFile) -> tuple[str, ...]:
     return tuple(role for role, phase in secrets.phases.items() if phase != WAIT)
 
 
+def role_title(role: str) -> str:
+    is_account = role.startswith(ACCOUNT_ROLE)
+    return tr("account {name}", name=role.removeprefix(ACCOUNT_ROLE)) if is_account else role
+
+
 def describe_roles(roles: Sequence[str], adjective: str = "") -> str:
     """Returns a text such as ``the old passwords of app, admin and the old CA``. ``adjective``: "old ", "new " or ""."""
     passwords = [role for role in roles if role != CA]
-    count, names = len(passwords), ", ".join(passwords)
+    count, names = len(passwords), joined(", ", map(role_title, passwords))
     first, second = {
         "": (trn("the password of {names}", "the passwords of {names}", count, names=names), tr("the CA")),
         "old ": (
