@@ -88,12 +88,15 @@ def test_life_of_an_account(site: Site, tmp_path: Path) -> None:
     assert shop.set('a"b(c)', 1)
     assert shop.publish("shop:news", "x") == 0
     for client, command in itertools.chain(
-        itertools.product([shop], ["GET other", "FLUSHALL", "PUBLISH __sentinel__:hello x"]),
+        itertools.product(
+            [shop], ["GET other", "FLUSHALL", "PUBLISH __sentinel__:hello x", "PSUBSCRIBE shop:a*"]
+        ),
         itertools.product([reports], ["SET shop:1 x", "PUBLISH news x"]),
     ):
         with pytest.raises(redis.exceptions.NoPermissionError):
             client.execute_command(*command.split())
-    findings = " ".join(f["evidence"] for f in site.run("check", "--json").json["findings"])
+    findings = " ".join(f["evidence"] + f["fix"] for f in site.run("check", "--json").json["findings"])
+    assert "PSUBSCRIBE needs its exact pattern" in findings
     assert "the account shop was denied FLUSHALL" in findings
     assert "the account shop was denied keys outside its patterns: other" in findings
     assert "shop" in [row["name"] for row in site.run("top", "--once", "--json").ok().json["accounts"]]

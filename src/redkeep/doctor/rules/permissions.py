@@ -190,6 +190,14 @@ def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> 
             database=account.database,
             name=name,
         )
+    if reason == "channel" and (patterns := [word for word in words if "*" in word]):
+        return (
+            tr(
+                "PSUBSCRIBE needs its exact pattern. Write this under accounts.{name}, and run redkeep apply:",
+                name=name,
+            ),
+            f"channels: {json.dumps([*account.channel_patterns, *patterns], ensure_ascii=False)}",
+        )
     if reason != "command":
         key = {"key": "keys", "channel": "channels"}[reason]
         return tr(
