@@ -217,3 +217,19 @@ def test_standalone_primary_gets_writes_from_its_replica(fresh_lab: LabFactory, 
     assert site.wait_ok()["problems"] == []
     assert site.primaries()[0]["host"] == first_primary
     assert site.apply()["steps"] == []
+
+
+def test_destroy_includes_a_removed_host_that_came_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    site = Site.at(fresh_lab(["a11", "a12"]), tmp_path)
+    settings = "mode: standalone\naccept_risk: true\nreplicas: "
+    site.write(settings + "1")
+    site.apply()
+    site.lab.power_cut("a12")
+    site.write(settings + "0", only=("a11",))
+    site.run("apply", "--yes", "--lost", "a12").ok()
+    site.lab.power_on("a12")
+    site.lab.wait_ready("a12")
+    result = site.run("destroy", "--yes", "--delete-data", "--json").ok().json
+    assert result["destroyed"] == ["a11", "a12"]
+    left = "ls -d /var/lib/redkeep/shop* /etc/systemd/system/redkeep-* 2>/dev/null; true"
+    assert site.lab.exec("a12", left).stdout == ""

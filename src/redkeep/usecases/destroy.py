@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import RefusedError
+from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
@@ -30,6 +30,7 @@ from redkeep.run.door import begin_change
 from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
+from redkeep.run.removedhosts import contact_removed
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.steps.proxies import take_down_proxy
 from redkeep.run.steps.removal import remove_units_script, remove_user_script
@@ -61,7 +62,10 @@ async def destroy(
 
     Raises ``RefusedError`` if a host has another deployment of this name, ``HostUnreachable`` if no host answers.
     """
-    async with open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment:
+    async with (
+        open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment,
+        contact_removed(deployment) as removed_hosts,
+    ):
         state = await begin_change(deployment, "destroy")
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
@@ -75,12 +79,13 @@ async def destroy(
             which_hosts = tr("its reachable hosts") if unreached else tr("its hosts")
             emit(Note(tr("nothing of this deployment is on {which_hosts}", which_hosts=which_hosts)))
             return DestroyResult({}, unreached, {})
+        returned = await removed_hosts.with_old_servers(state)
         on_disks = _folders_on_data_disks(state, hosts, delete_data)
         outcome = tr("deleted permanently") if delete_data else tr("kept in a renamed folder on each host")
         question = tr(
             "destroy {deployment} on {hosts}? its data is {outcome}",
             deployment=spec.name,
-            hosts=", ".join(dict.fromkeys([*hosts, *proxies])),
+            hosts=", ".join(dict.fromkeys([*hosts, *returned, *proxies])),
             outcome=outcome,
         )
         if unreached:
@@ -94,6 +99,7 @@ async def destroy(
         await confirm(approve, approval, where=str(file), next=tr("run redkeep destroy again"))
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
         move_to = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
+        cleaned = list(hosts)
         async with deployment.locked("destroy", hosts):
             earlier = await _old_data_folders(deployment, hosts)
             await abandon_migration(deployment, state, approve, emit)
@@ -102,6 +108,18 @@ async def destroy(
             for name in proxies:
                 await take_down_proxy(deployment.fleet.proxies.hosts[name], deployment.proxies.layout(name))
                 emit(Note(tr("{name}: the proxy is removed", name=name)))
+            # First the hosts that were off when they were removed: only the others' records identify them.
+            for name, (host, old_facts) in returned.items():
+                try:
+                    await take_down(deployment, host, old_facts, move_to)
+                    cleaned.append(name)
+                except HostError as error:
+                    text = tr(
+                        "warning  {name}: its old servers could not be removed: {what}",
+                        name=name,
+                        what=error.what,
+                    )
+                    emit(Note(text))
             await _disable_switchover(deployment, state, hosts)
             sessions, facts = deployment.fleet.hosts, state.observed.facts
             await asyncio.gather(*(take_down(deployment, sessions[h], facts[h], move_to) for h in hosts))
@@ -119,7 +137,7 @@ async def destroy(
         deployment.journal("destroy").note(
             tr("destroyed on {hosts}; data {outcome}", hosts=", ".join(hosts), outcome=outcome)
         )
-        return DestroyResult(dict.fromkeys(hosts, move_to), unreached, earlier)
+        return DestroyResult(dict.fromkeys(cleaned, move_to), unreached, earlier)
 
 
 def _folders_on_data_disks(state: State, hosts: list[str], delete_data: bool) -> list[tuple[str, str]]:
