@@ -10,8 +10,8 @@ from redkeep.messages.translation import translated
 _SIGN = r"(?:#|//[!/]?|\{\{comment\}\})"
 #: Lines that are only a comment, a comment after code, a block comment, and a docstring.
 _COMMENT = re.compile(
-    rf"^(?P<sign> *{_SIGN} )(?P<lines>.+(?:\n(?P=sign).+)*)"
-    rf"|(?<=\S)(?P<after> +{_SIGN} )(?P<line>.+)"
+    rf"^(?P<sign>[ \t]*{_SIGN} )(?P<lines>.+(?:\n(?P=sign).+)*)"
+    rf"|(?<=\S)(?P<after>[ \t]+{_SIGN} )(?P<line>.+)"
     r'|(?P<opening>/\*\* |""")(?P<block>(?s:.+?))(?P<closing> \*/|\s*""")',
     re.MULTILINE,
 )

@@ -19,4 +19,4 @@ def test_every_event_has_a_translation() -> None:
 
 def test_each_clause_is_translated() -> None:
     assert translate("was killed (SIGKILL); a drill caused this") == "进程被强制结束（SIGKILL）；由演练引起"
-    assert "执行 EVAL（耗时 8 s" in translate("failover to b:1 during an EVAL of 8 s from 10.0.0.5")
+    assert "10.0.0.5 的 EVAL（耗时 8" in translate("failover to b:1 during an EVAL of 8 s from 10.0.0.5")
