@@ -147,7 +147,7 @@ def sentinel_lines(engine: Engine = REDIS, network: NodeNetwork = PLAIN, **keys:
 def test_sentinel_file_monitors_the_primary_before_its_other_settings() -> None:
     lines = sentinel_lines(failover="fast")
     assert "sentinel monitor main 10.0.0.1 6379 2" in lines
-    assert "sentinel down-after-milliseconds main 1000" in lines
+    assert "sentinel down-after-milliseconds main 1250" in lines
     assert r'sentinel auth-pass main "s \"pw\""' in lines
     assert r'sentinel sentinel-pass "s \"pw\""' in lines
     assert "sentinel announce-ip 10.0.0.1" in lines
