@@ -35,7 +35,7 @@ class Stage:
     def __init__(self, lab: Lab, folder: Path, *, tls: bool) -> None:
         self.lab, self.site = lab, Site.at(lab, folder)
         self.servers, self.spare = ["a11", "a12", "a13"], "a14"
-        self.text = f"mode: sentinel\nfailover: fast\ntls: {str(tls).lower()}\nengine: {{source: bundled}}"
+        self.text = f"mode: sentinel\nfailover: 1500\ntls: {str(tls).lower()}\nengine: {{source: bundled}}"
         self.apply()
 
     def apply(self) -> None:

@@ -48,6 +48,8 @@ def test_life_of_the_proxies(fresh_lab: LabFactory, tmp_path: Path) -> None:
     assert site.status()["state"] == "degraded"
     lab.exec("a13", "systemctl stop redkeep-shop-6379")
     assert site.apply()["changed"], "a repair does not wait for an application host"
+    site.run("rotate", "endpoint", *READY).error(1, "redkeep rotate gate --lost a21")
+    site.run("rotate", "gate", "--lost", "a21", *READY).ok()
     servers = ["a14", "a12", "a13"]
     write_file(site, text, servers, proxies)
     site.run("apply", *READY).error(1, "proxy on a21", "--lost a21")

@@ -115,6 +115,7 @@ def test_a_stopped_proxy_is_reported_and_started_again(site: Proxied) -> None:
     [
         ("mode: cluster\nendpoint: {hosts: [local], port: 6400}", "breaks Pub/Sub"),
         ("mode: sentinel\nendpoint: {hosts: [local]}", "uses port 6379"),
+        ("mode: sentinel\nendpoint: 6379", "endpoint: {port: 6379, hosts:"),
         ("mode: sentinel\nendpoint: {hosts: []}", "no hosts"),
         ("mode: sentinel\nendpoint: {hosts: [web-1]}", "listen only at 127.0.0.1"),
         ("mode: sentinel\nendpoint: {hosts: [root@web]}", "needs a name"),

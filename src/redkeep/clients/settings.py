@@ -47,6 +47,8 @@ class ConnectionDetails(Value):
     prefix: str = ""
     #: whether the one address in ``servers`` is that of a proxy, which follows failovers
     is_endpoint: bool = False
+    #: whether there is an endpoint, which these settings do not use
+    direct: bool = False
 
 
 class SettingsFile(Value):
@@ -122,13 +124,15 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
     password_in_variable = details.needs_password and details.password is None
     return {
         "deployment": details.deployment,
-        "library": library.name + (f" --account {details.account}" if details.account else ""),
+        "library": library.name
+        + (f" --account {details.account}" if details.account else "")
+        + (" --direct" if details.direct else ""),
         "tested": tested,
         "comment": {"python": "#", "ruby": "#", "spring": "#", "rust": "//!"}.get(library.language, "//"),
         "package": "com.example.demo",
         "rustls": ",tls-rustls" if details.ca else "",
         "scheme": "rediss" if details.ca else "redis",
-        "mode": details.mode,
+        "mode": "endpoint" if details.is_endpoint else details.mode,
         "cluster": details.mode == "cluster",
         "sentinel": details.mode == "sentinel",
         "standalone": details.mode == "standalone",

@@ -180,12 +180,18 @@ def too_old(version: str, where: str) -> RefusedError:
 
 
 def require_proxies(
-    desired: Desired, observed: Observed, plan: Plan, recorded: Collection[str], *, rotating: bool
+    desired: Desired,
+    observed: Observed,
+    plan: Plan,
+    recorded: Collection[str],
+    *,
+    rotating: bool,
+    command: str,
 ) -> None:
     """Raises ``HostUnreachable`` if a proxy that cannot be reached would stop working after the plan.
 
     Repairs and other changes do not wait for an application host. ``recorded`` are the hosts that have a proxy
-    already. ``rotating`` means that the proxies' password or CA changes.
+    already. ``rotating`` means that the proxies' password or CA changes. ``command`` is the command that accepts --lost.
     """
     moves_primary = bool(desired.leaving) and any(step.action == "switchover" for step in plan)
     adds_nodes = any(
@@ -209,8 +215,8 @@ def require_proxies(
             where="; ".join(f"{host}: {reason}" for host, reason in missing.items()),
             next=tr(
                 "make the host reachable, or take it out of `endpoint` and run redkeep apply. To go on and update it "
-                "with a later apply, although its applications might fail until then: redkeep apply {options}",
-                options=options,
+                "with a later apply, although its applications might fail until then: {command}",
+                command=f"redkeep {command} {options}",
             ),
         )
 

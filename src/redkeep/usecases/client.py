@@ -111,12 +111,13 @@ async def client(
         timeouts=client_timeouts(spec.timing),
         account=account,
         database=urls.database,
+        direct=direct and urls.proxy is not None,
         prefix=_prefix(spec.accounts[account]) if account in spec.accounts else "",
     )
     if proxy:
         details = replace(details, mode="standalone", servers=(proxy,), sentinels=(), ca="", is_endpoint=True)
     notes = _notes(account, spec.accounts[account], library) if account in spec.accounts else ()
-    return ClientSettings(library, details.mode, settings(library, details), tuple(notes))
+    return ClientSettings(library, spec.mode, settings(library, details), tuple(notes))
 
 
 def _prefix(account: Account) -> str:

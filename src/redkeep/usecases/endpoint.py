@@ -58,9 +58,11 @@ def front_lines(deployment: Deployment) -> Iterator[str]:
         )
 
 
-def require_proxies_for(deployment: Deployment, state: State, plan: Plan) -> None:
+def require_proxies_for(deployment: Deployment, state: State, plan: Plan, command: str = "apply") -> None:
     rotating = bool({"gate", CA} & set(rotating_roles(deployment.secrets_file)))
-    require_proxies(state.desired, state.observed, plan, deployment.proxies.recorded, rotating=rotating)
+    require_proxies(
+        state.desired, state.observed, plan, deployment.proxies.recorded, rotating=rotating, command=command
+    )
 
 
 def check_proxy_removals(deployment: Deployment) -> None:

@@ -79,7 +79,14 @@ def named_roles(spec: Spec, words: Sequence[str], accounts: Sequence[str]) -> li
 
 
 async def rotate(
-    spec: Spec, file: Path, wanted: Sequence[str], *, revoke: bool, approve: Approve, emit: Emit
+    spec: Spec,
+    file: Path,
+    wanted: Sequence[str],
+    *,
+    revoke: bool,
+    approve: Approve,
+    emit: Emit,
+    lost: Sequence[str] = (),
 ) -> RotateResult:
     """Rotates the roles in ``wanted`` (or ``all``). With ``revoke`` (``--finish``), revokes their old values instead.
 
@@ -91,6 +98,13 @@ async def rotate(
         wanted = ["gate" if role == ENDPOINT else role for role in wanted]
     async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
         deployment.require_created()
+        if unknown := set(lost) - deployment.proxies.in_file.keys():
+            raise UsageError(
+                tr("{host} is not a host under `endpoint`", host=min(unknown)),
+                where="redkeep rotate --lost",
+                next=tr("leave out this option"),
+            )
+        deployment.lost_hosts = frozenset(lost)
         state = await begin_change(deployment, "rotate")
         unfinished = rotating_roles(deployment.secrets_file)
         if unfinished:
@@ -131,7 +145,18 @@ async def rotate(
                         )
                     )
                 )
-        require_proxies_for(deployment, state, Plan())
+        require_proxies_for(
+            deployment,
+            state,
+            Plan(),
+            " ".join(
+                [
+                    "rotate",
+                    *(["--finish"] if revoke else []),
+                    *(role for role in wanted if role in _VALID_ARGUMENTS),
+                ]
+            ),
+        )
         if spec.endpoint and {"gate", CA} & set(roles):
             approval = replace(approval, detail=f"{approval.detail}\n{_PROXIES_RELOAD}".strip())
         await confirm(approve, approval, next=tr("run the command again"))
@@ -147,7 +172,7 @@ async def rotate(
         result = RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
     if remaining and result.ok:
         emit(Note(tr("finished the interrupted change of {roles}", roles=describe_roles(roles))))
-        return await rotate(spec, file, remaining, revoke=False, approve=approve, emit=emit)
+        return await rotate(spec, file, remaining, revoke=False, approve=approve, emit=emit, lost=lost)
     return result
 
 

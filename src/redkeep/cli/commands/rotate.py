@@ -27,6 +27,7 @@ def rotate(
         "- sentinel: the password that Sentinels use\n"
         "- watch: the password for monitoring\n"
         "- gate: the password that a server's start script uses to query the other servers\n"
+        "- endpoint: the password of the proxies; it changes together with that of gate\n"
         "- ca: the certificate authority (CA) and the TLS certificates\n"
         "- all: all of these, and the passwords of all accounts; use it after a break-in",
     ),
@@ -35,6 +36,12 @@ def rotate(
     ),
     finish: bool = typer.Option(
         False, "--finish", help="Stop accepting the applications' old password and the old CA."
+    ),
+    lost: list[str] | None = typer.Option(
+        None,
+        "--lost",
+        metavar="HOST",
+        help="Go on without this host of the endpoint. The next apply updates its proxy. Repeatable.",
     ),
     yes: YesOption = False,
     applications_ready: ApplicationsReadyOption = False,
@@ -54,7 +61,9 @@ def rotate(
 
     wanted = named_roles(spec, roles or [], accounts or [])
     result = run(
-        lambda approve, emit: use_case(spec, file, wanted, revoke=finish, approve=approve, emit=emit),
+        lambda approve, emit: use_case(
+            spec, file, wanted, revoke=finish, approve=approve, emit=emit, lost=lost or ()
+        ),
         yes=yes,
         applications_ready=applications_ready,
     )

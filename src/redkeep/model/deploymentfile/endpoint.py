@@ -53,8 +53,16 @@ class EndpointSpec(SpecModel):
     @model_validator(mode="before")
     @classmethod
     def _fill_defaults(cls, data: Any) -> Any:
-        if not isinstance(data, dict):
+        if isinstance(data, cls):
             return data
+        if not isinstance(data, dict) or not data.keys() - {"port"}:
+            raise BadValue(
+                tr("the endpoint needs the hosts on which the applications run"),
+                tr(
+                    "write {example}",
+                    example="endpoint: {port: 6379, hosts: [{name: web-1, ssh: root@10.0.0.5}]}",
+                ),
+            )
         filled = {key: value for key, value in data.items() if value is not None}
         return filled | {"hosts": [filled["hosts"]]} if filled.get("hosts") == LOCAL else filled
 

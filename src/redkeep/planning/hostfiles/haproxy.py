@@ -32,6 +32,8 @@ HARD_STOP_MS = 500
 _HOLD_SECONDS = 30
 #: Seconds for which connections wait for the swap of a migration. After that, Redkeep is assumed to be gone.
 _SWAP_SECONDS = 15
+#: A time to detect failures up to this is safe only within one data centre, so the proxy can be quicker too.
+_ONE_SITE_MS = 2000
 #: The default of ``maxclients``.
 _MAX_CLIENTS = 10_000
 
@@ -90,6 +92,7 @@ class ProxyConfig(Value):
                 targets[OLD_SERVER] += f" sni str({old.host})"
             targets[OLD_SERVER] += f' crt "{layout.old_certificate}"' if old.certificate else ""
         # A stall that the Sentinels tolerate must not close the applications' connections.
+        nearby = self.spec.timing.detection_ms <= _ONE_SITE_MS and not old
         patience = max(2000, self.spec.timing.detection_ms)
         yield f"""\
 # Written by Redkeep. redkeep apply replaces this file.
@@ -106,7 +109,7 @@ defaults
   timeout client {patience}ms
   timeout server {patience}ms
   # Each check is a new connection, and a TLS handshake is expensive.
-  default-server inter {400 if self.ca else 150}ms rise 1 fall 1"""
+  default-server inter {400 if self.ca else 100 if nearby else 150}ms rise 1 fall 1"""
         for node in nodes:
             yield self._check(node, tls)
         yield "frontend judge\n  mode http\n  bind unix@judge mode 600"
@@ -121,7 +124,7 @@ defaults
             yield "  server judge unix@judge check inter 50ms rise 2"
         answers = "".join(f"{n.name}=%[srv_is_up(ask-{n.name}/node)]\\n" for n in nodes)
         # The hold server refuses, and HAProxy waits for the connect timeout before each retry.
-        connect_ms = 500 if self.ca or (old and old.ca) else 250
+        connect_ms = 500 if self.ca or (old and old.ca) else 100 if nearby else 250
         yield f"""\
 frontend state
   mode http
