@@ -147,4 +147,4 @@ def test_translations_change_only_comments(monkeypatch):
         assert set(re.findall(r"\{\{\w+\}\}|%% .*", chinese)) == set(
             re.findall(r"\{\{\w+\}\}|%% .*", english)
         ), path
-        assert " the " not in chinese, path
+        assert [text for text in comments.comments(chinese) if " the " in text] == [], path

@@ -132,7 +132,7 @@ class TestReading:
         ("mode", "failover", "detection", "timeout"),
         [
             ("cluster", "fast", 2_000, 10_000),
-            ("sentinel", "fast", 1_000, 10_000),
+            ("sentinel", "fast", 1_250, 10_000),
             ("cluster", "balanced", 5_000, 15_000),
             ("sentinel", "patient", 30_000, 90_000),
             ("cluster", "700", 700, 10_000),

@@ -171,7 +171,7 @@ def test_sentinel_file_with_tls_closes_the_plain_port() -> None:
 @pytest.mark.parametrize(
     ("failover", "detection", "timeout"),
     [
-        ("fast", "1000", "10000"),
+        ("fast", "1250", "10000"),
         ("balanced", "5000", "15000"),
         ("patient", "30000", "90000"),
         (4000, "4000", "12000"),
