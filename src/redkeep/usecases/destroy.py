@@ -109,9 +109,9 @@ async def destroy(
                 await take_down_proxy(deployment.fleet.proxies.hosts[name], deployment.proxies.layout(name))
                 emit(Note(tr("{name}: the proxy is removed", name=name)))
             # First the hosts that were off when they were removed: only the others' records identify them.
-            for name, (host, old_facts) in returned.items():
+            for name, (session, old_facts) in returned.items():
                 try:
-                    await take_down(deployment, host, old_facts, move_to)
+                    await take_down(deployment, session, old_facts, move_to)
                     cleaned.append(name)
                 except HostError as error:
                     text = tr(
