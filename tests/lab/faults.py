@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
@@ -89,7 +91,8 @@ class NetworkFaults:
         """
         process = self._delay_lines.pop(where, None)
         if process is not None:
-            self._network.ip(INTERNET, [f"link set to-{where} master br0", f"link delete line-{where}"])
+            deletions = [f"link delete {link}-{where}" for link in ("line", "near", "far")]
+            self._network.ip(INTERNET, [f"link set to-{where} master br0", *deletions])
             _kill(process)
         if round_trip_ms or loss_percent:
             self._delay_lines[where] = self._start_delay_line(where, round_trip_ms / 2, loss_percent)
@@ -107,6 +110,7 @@ class NetworkFaults:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             text=True,
+            process_group=0,
         )
         if process.stdout is None or not process.stdout.readline():
             raise LabError("the delay line does not start")
@@ -158,7 +162,7 @@ def _removal_of(element: str) -> str:
 
 def _kill(process: subprocess.Popen[str]) -> None:
     with process:
-        process.kill()
+        os.killpg(process.pid, signal.SIGKILL)  # nsenter runs the delay line as its child
 
 
 class DiskFaults:

@@ -162,6 +162,7 @@ class TestNetworkFaults:
 
     def test_added_delay_keeps_connections_open(self, lab: Lab) -> None:
         with lab.call(lambda: socket.create_connection((lab["a15"].public, 22), 2)) as connection:
+            lab.network.delay(20)
             lab.network.delay(40)
             try:
                 delayed_ms = connect_ms(lab, lab["a15"].public)
