@@ -15,11 +15,13 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
+from redkeep.doctor.explain.explain import page, topics
 from redkeep.doctor.order import is_outage, is_trouble
 from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.doctor.rules.notchecked import NOT_CHECKED
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.messages.columns import left, width
+from redkeep.messages.language import CHINESE, language
 from redkeep.messages.translation import translated
 from redkeep.model.advice import SUBJECT, Run, for_each
 from redkeep.model.engineverdict import table_age
@@ -78,7 +80,9 @@ def checked_text(checked: CheckResult, *, brief: bool = False) -> str:
     if accepted and asides:
         allowed = tr("Allowed by the deployment file") if checked.health else tr("Accepted")
         parts.append(
-            _short_list(tr("{allowed} (reasons: --json)", allowed=allowed), [f.rule for f in accepted])
+            _short_list(
+                tr("{allowed} (reasons: --json)", allowed=allowed), [_rule_in_list(f.rule) for f in accepted]
+            )
         )
     if checked.suppressed:
         parts.append(tr("\nSUPPRESSED by the deployment file"))
@@ -139,6 +143,14 @@ def _name(finding: Finding) -> str:
     return f"{finding.rule}  " + finding.subject
 
 
+def _rule_in_list(rule: str, count: int = 1) -> str:
+    """The names of rules are English. For readers of Chinese, the summary of the rule's page follows."""
+    name = rule if count == 1 else f"{rule} ({count})"
+    if language() != CHINESE or rule not in topics():
+        return name
+    return f"{name}（{page(rule, CHINESE).summary.rstrip('。')}）"
+
+
 def _short_list(title: str, names: Sequence[str]) -> str:
     return wrapped(title + ": " + joined(", ", dict.fromkeys(names)), "\n", "    ")
 
@@ -151,7 +163,7 @@ def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -
         yield _finding_text(replace(cause, why="") if cause.why == last_why else cause)
         last_why = cause.why
         if rules := Counter(f.rule for f in _effects(group, all_findings)):
-            names = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
+            names = ", ".join(_rule_in_list(rule, count) for rule, count in rules.items())
             yield wrapped(tr("This problem causes other findings: {names}", names=names), "    ", _INDENT)
 
 

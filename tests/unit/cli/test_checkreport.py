@@ -39,6 +39,16 @@ def test_consequences_are_listed_below_their_cause() -> None:
     assert "1 error, 1 warning." in text
 
 
+def test_chinese_lists_of_rules_say_what_each_means(monkeypatch) -> None:
+    for module in ("cli.checkreport", "cli.output", "messages.translation"):
+        monkeypatch.setattr(f"redkeep.{module}.language", lambda: "zh")
+    cause = Finding("host-down", "error", "a", "a does not answer", "why", "fix")
+    consequence = Finding("big-key", "warning", "b", "large", "why", "fix", "host-down a")
+    text = checked_text(_check_result(cause, consequence))
+    assert "big-key（一个大 key" in text
+    assert max(map(width, text.splitlines())) <= 80
+
+
 def test_text_from_servers_is_escaped_and_wrapped() -> None:
     report = Report("redis://h:1", (finding("a\x1b[2J\nb", evidence="x " * 200, fix="y" * 90),))
     text = checked_text(CheckResult(report, 1, 0, ((finding("z"), "we know"),)))
