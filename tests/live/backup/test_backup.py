@@ -246,7 +246,7 @@ def test_backup_with_a_flipped_bit_is_not_verified(site: Site, store: Store) -> 
     site.run("backup", "verify").error(1, backup["id"], "damaged in the store")
     newest = site.run("backup", "list", "--json").ok().json["backups"][0]
     assert (newest["id"], newest["verified"], newest["keys"]) == (backup["id"], False, None)
-    assert "NOT VERIFIED" in site.run("backup", "list").ok().stdout
+    assert "DAMAGED" in site.run("backup", "list").ok().stdout
 
 
 def test_backup_whose_snapshot_was_deleted_is_not_verified(site: Site, store: Store) -> None:
@@ -256,7 +256,7 @@ def test_backup_whose_snapshot_was_deleted_is_not_verified(site: Site, store: St
     store.start()
     listed = site.run("backup", "list", "--json").ok().json["backups"]
     assert [b["verified"] for b in listed if b["id"] == backup_id] == [False]
-    site.run("restore", backup_id, "--yes").error(4, "not verified")
+    site.run("restore", backup_id, "--yes").error(4, "damaged in the store")
 
 
 @pytest.mark.long
@@ -381,7 +381,7 @@ def test_backup_stays_verified_if_the_temporary_server_does_not_start(site: Site
     try:
         for file, text in zip(files, texts, strict=True):
             file.write_text(f"{text}\nSERVER=/bin/false\n")
-        site.run("backup", "verify", backup_id).error(1, "a temporary server does not load")
+        site.run("backup", "verify", backup_id).error(1, "checker", "/bin/false: exit 1")
     finally:
         for file, text in zip(files, texts, strict=True):
             file.write_text(text)

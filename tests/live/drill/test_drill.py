@@ -351,5 +351,5 @@ def test_a_notice_of_lost_writes_stays_only_if_applications_have_written(tmp_pat
         primary().delete("order", "redkeep:drill:left")
         (kept,) = set(site.drill("primary-kill")["kept"])
         assert kept in notices()
-        (copy,) = site.run("kept", "show", kept, "--json").json["copies"]
+        (copy,) = site.run("kept", "show", kept, "--all-keys", "--json").json["copies"]
         assert [entry["key"] for entry in copy["only_in_copy"]] == ["order"]

@@ -50,7 +50,8 @@ prove() {
     elif [ "$checker" = 0 ] && is_number "$checked"; then
         write_proof "$id" "$name" "$checked" checker || store_failed
     else
-        record_failure "the engine's checker does not accept $id/$name: $(checker_error)"
+        line=$(checker_error)
+        record_failure "the engine's checker does not accept $id/$name: ${line:-$SERVER: exit $checker}"
     fi
     cat "$TEMP/proof"
 }
