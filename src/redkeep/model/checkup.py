@@ -248,6 +248,8 @@ class BackupTimes(Value):
     other_store: tuple[str, ...] = ()
     #: true if neither systemd nor another scheduler runs the script
     unscheduled: bool = False
+    #: false if the script's output goes to no journal, because systemd does not run it
+    journal: bool = True
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("snapshot", "writes")

@@ -72,6 +72,7 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         scheduled_since=since and max(since, latest("store-changed")),
         unreadable=tuple(sorted(hosts.keys() - states.keys())),
         other_store=tuple(other_store) if deployment.unfinished.was_applied(deployment.spec) else (),
+        journal=deployment.systemd,
         unscheduled=not deployment.systemd and time.time() - latest("due-ran") > _SCHEDULER_SILENCE_S,
     )
 

@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup
-from redkeep.model.finding import Command
-from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes
+from redkeep.model.checkup import BackupTimes, Checkup
+from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes, where_to_look
 
 
 @rule("backup-overdue", "error")
@@ -26,8 +25,7 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
             (tr("Take a backup now. If it fails, the command shows why:"), command),
         )
     elif evidence := overdue_writes(checkup.backup, now):
-        fix = tr("see the log on the hosts:"), Command(f"journalctl -u {_backup_unit(checkup)}-writes")
-        yield FindingDraft(tr("deployment"), evidence, fix)
+        yield FindingDraft(tr("deployment"), evidence, _look(checkup, checkup.backup))
 
 
 @rule("backup-unproven", "warning")
@@ -37,14 +35,14 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             tr("deployment"),
             evidence,
-            tr("see the log on that host: journalctl -u '{unit}*'", unit=_backup_unit(checkup))
-            if checkup.spec and checkup.spec.backup and checkup.spec.backup.every
+            _look(checkup, checkup.backup)
+            if checkup.backup.journal and checkup.spec and checkup.spec.backup and checkup.spec.backup.every
             else (tr("Take a backup now. If it fails, the command shows why:"), Run("backup now")),
         )
     elif checkup.backup and (evidence := unverified_writes(checkup.backup, checkup.time.timestamp())):
-        fix = tr("see the log on the hosts:"), Command(f"journalctl -u {_backup_unit(checkup)}")
-        yield FindingDraft(tr("deployment"), evidence, fix)
+        yield FindingDraft(tr("deployment"), evidence, _look(checkup, checkup.backup))
 
 
-def _backup_unit(checkup: Checkup) -> str:
-    return f"redkeep-{checkup.spec.name if checkup.spec else 'NAME'}-backup"
+def _look(checkup: Checkup, times: BackupTimes) -> tuple[str, str]:
+    advice, command = where_to_look(times, checkup.spec.name if checkup.spec else "NAME")
+    return advice + ":", command

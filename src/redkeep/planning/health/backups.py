@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from redkeep.model.finding import Command
 from collections.abc import Iterator
 
 from redkeep.messages import tr
@@ -23,7 +24,7 @@ _TAKE_ONE = tr("To take one, or to see why that fails")
 def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) -> Iterator[Condition]:
     """``interval`` is the number of seconds between snapshots, and ``name`` is the deployment's name."""
     take_one = _TAKE_ONE, Run("backup now")
-    log = tr("To see why, on the hosts"), f"journalctl -u 'redkeep-{name}-backup*'"
+    log = where_to_look(times, name)
     unreadable = listed(times.unreadable)
     yield Condition.unless(
         unreadable
@@ -63,6 +64,13 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
         yield Condition.unless(
             problem and f"{problem}. {advice}: {command}", "backups", title, command=command
         )
+
+
+def where_to_look(times: BackupTimes, name: str) -> tuple[str, str]:
+    """Returns the advice and the command for scheduled runs that failed or did not happen."""
+    if times.journal:
+        return tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'")
+    return tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue")
 
 
 def last_backup_condition(times: BackupTimes) -> Condition:
