@@ -119,3 +119,15 @@ def test_what_a_pipe_shows(events: Sequence[Event], state: str, expected: str, m
     lines = capsys.readouterr().err.splitlines()
     assert bool(lines) == bool(expected)
     assert all(expected in line for line in lines)
+
+
+def test_a_later_round_of_a_wait_reports_the_whole_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(waiting, "REPORT_SECONDS", 0.01)
+    events: list[Waiting] = []
+
+    async def main() -> None:
+        REPORT_TO.set(events.append)
+        await wait_for("a reply", lambda: asyncio.sleep(0.05, True), stalled_after=1, waited=3600)
+
+    asyncio.run(main())
+    assert events[0].seconds >= 3600

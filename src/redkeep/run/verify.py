@@ -61,7 +61,7 @@ class Verified:
         return {"ok": self.ok, "checks": [c.as_json() for c in self.checks]}
 
 
-async def verify(deployment: Deployment, state: State, *, seconds: float) -> list[Check]:
+async def verify(deployment: Deployment, state: State, *, seconds: float, waited: float = 0) -> list[Check]:
     """Repeats the checks until all pass or ``seconds`` have passed. Returns the last results."""
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
@@ -84,7 +84,14 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
             next((c.text for c in conditions if c.answer != "yes"), "")
         )
 
-    await wait_for(tr("all nodes to be healthy"), passes, stalled_after=seconds, poll=0.05, must_answer=True)
+    await wait_for(
+        tr("all nodes to be healthy"),
+        passes,
+        stalled_after=seconds,
+        poll=0.05,
+        must_answer=True,
+        waited=waited,
+    )
     return checks
 
 

@@ -38,12 +38,19 @@ Probe = Callable[[], Awaitable[bool | Pending]]
 
 
 async def wait_for(
-    what: str, probe: Probe, *, stalled_after: float, poll: float = POLL, must_answer: bool = False
+    what: str,
+    probe: Probe,
+    *,
+    stalled_after: float,
+    poll: float = POLL,
+    must_answer: bool = False,
+    waited: float = 0,
 ) -> Literal[True] | Pending:
     """Probes until the answer is true. Returns the last answer if nothing has moved for ``stalled_after`` seconds.
 
     ``what`` continues "waiting for". ``NodeUnreachable`` from the probe is a cause, and not an error, unless
-    ``must_answer`` is set. Set it if the probe does not reconnect, or if writes are paused meanwhile.
+    ``must_answer`` is set. Set it if the probe does not reconnect, or if writes are paused meanwhile. ``waited`` is the
+    time of earlier rounds of the same wait, which the reports include.
     """
     began = moved = time.monotonic()
     last, furthest = Pending(), Pending().progress
@@ -53,7 +60,7 @@ async def wait_for(
 
     def report() -> None:
         nonlocal timer, reported
-        seconds = time.monotonic() - began
+        seconds = waited + time.monotonic() - began
         text = tr("waiting for {what} ({seconds:.0f} s)", what=what, seconds=seconds)
         emit(Waiting(id(report), last.explain(text), seconds))
         timer, reported = loop.call_later(REPORT_SECONDS, report), True

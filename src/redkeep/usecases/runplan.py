@@ -136,7 +136,7 @@ async def wait_for_checks(
 
     The returned plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
     """
-    deadline = time.monotonic() + _READY_SECONDS
+    began = time.monotonic()
     if announced := [node.name for node in hung_nodes(state)]:
         text = tr(
             "waiting up to {seconds:.0f} s for an answer from {nodes}. If it hangs, press Ctrl-C and run: "
@@ -147,10 +147,12 @@ async def wait_for_checks(
         )
         emit(Note(text))
     while True:
-        checks = await verify(deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS)
+        checks = await verify(
+            deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS, waited=time.monotonic() - began
+        )
         ready = all(c.ok for c in checks)
         # A server that did not answer got no steps, so plan again once it does.
-        if (ready and not silent_servers(state)) or time.monotonic() > deadline:
+        if (ready and not silent_servers(state)) or time.monotonic() > began + _READY_SECONDS:
             return state, Plan(), checks
         if not announced and not ready:
             announced = [c.name for c in checks if not c.ok]

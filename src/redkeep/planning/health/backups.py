@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from redkeep.model.finding import Command
 from collections.abc import Iterator
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
-from redkeep.model.finding import listed
+from redkeep.model.finding import Command, listed
 from redkeep.model.health import Condition
 from redkeep.model.sizes import duration
 
