@@ -133,7 +133,9 @@ class Fleet:
         except WireError as error:
             self.drop(node)
             failure = unreachable(error)
-            closed_by_node = isinstance(error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError)
+            closed_by_node = isinstance(
+                error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError | ssl.SSLZeroReturnError
+            )
             if (
                 retry and closed_by_node and not failure.refused
             ):  # a failover disconnects all clients of the replicas
