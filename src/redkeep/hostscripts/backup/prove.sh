@@ -50,13 +50,15 @@ prove() {
     elif [ "$checker" = 0 ] && is_number "$checked"; then
         write_proof "$id" "$name" "$checked" checker || store_failed
     else
-        line=$(checker_error)
-        record_failure "the engine's checker does not accept $id/$name: ${line:-$SERVER: exit $checker}"
+        record_failure "the engine's checker does not accept $id/$name: $(checker_error)"
     fi
     cat "$TEMP/proof"
 }
 
-checker_error() { { grep -aA 1 -m 1 'ERROR DETECTED' "$TEMP/checked" || cat "$TEMP/checked"; } | tail -n 1 | tr -cd ' -~'; }
+# checker_error: prints the checker's complaint, or its program if it said nothing.
+checker_error() {
+    { echo "$SERVER" && grep -aA 1 -m 1 'ERROR DETECTED' "$TEMP/checked" || cat "$TEMP/checked"; } | tail -n 1 | tr -cd ' -~'
+}
 
 # load_keys: lets a temporary server read the pipe. Sets KEYS and EXPIRED, or LOAD_ERROR; or nothing if memory is short.
 #
