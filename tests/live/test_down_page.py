@@ -74,13 +74,13 @@ def test_stopped_server_and_failed_primary(deploy):
     primary, replica = site.servers
     power_off(site, replica)
     assert "redkeep apply" in follow(site, "Something is down")
-    follow(site, "A server is stopped")
+    follow(site, "A server is stopped", NODE=f"local:{replica}")
     assert site.run("status", "--json").json["state"] == "ok"
 
     power_off(site, replica)
     site.app(site.password()).set("only on the old primary", 1)
     power_off(site, primary)
-    follow(site, "A server is stopped")
+    follow(site, "A server is stopped", skip="restart")
     until(lambda: site.admin(replica).exists("only on the old primary"), what="the replica")
 
     power_off(site, primary)
@@ -88,7 +88,7 @@ def test_stopped_server_and_failed_primary(deploy):
     assert f"127.0.0.1:{replica}" in follow(site, "The primary stays down", NODE=f"local:{replica}")
     assert accepts_writes(site, replica)
     assert site.admin(replica).exists("before")
-    follow(site, "A server is stopped")
+    follow(site, "A server is stopped", skip="restart")
     until(lambda: site.admin(primary).exists("after"), what="the old primary as a replica")
     assert str(replica) in follow(site, "Only the application fails", skip="--from", NAME="redis-py")
 
@@ -105,7 +105,7 @@ def test_writes_that_only_the_old_primary_had(deploy):
     power_off(site, primary)
     follow(site, "The primary stays down", NODE=f"local:{replica}")
     assert not site.admin(replica).exists("order:7")
-    follow(site, "A server is stopped")
+    follow(site, "A server is stopped", skip="restart")
     until(lambda: "local:" in site.run("kept", "list").stdout, what="the kept copy")
     assert "order:7" in follow(site, "Recent writes are missing")
     assert site.admin(replica).get("order:7") == "paid"

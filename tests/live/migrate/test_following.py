@@ -252,7 +252,7 @@ def test_command_after_the_settings_keeps_its_options(empty: Site, tmp_path: Pat
             text = empty.run("migrate", source, *options, env={"REDKEEP_PASSWORD": "old-secret"}).ok().text
         finally:
             empty.write()
-        assert f"redkeep migrate {source} --user default --copy" in " ".join(text.split())
+        assert f"redkeep migrate {source} --copy --user default" in " ".join(text.split())
         assert "password in the same way" in text
         assert "old-secret" not in text
 
