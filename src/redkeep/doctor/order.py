@@ -28,6 +28,7 @@ URGENT = (
     "sentinel-monitors-replica",
     "wrong-primary",
     "node-failing",
+    "foreign-node",
     "cannot-load",
     "resync-loop",
     "replication-auth",

@@ -69,7 +69,8 @@ def failovers(checkup: Checkup) -> list[Failover]:
     """Returns the failovers and switchovers in order. Use it through ``checkup.cached``."""
     in_cluster = any(node.cluster for node in checkup.nodes)
     names = {entry.name for _, entry in checkup.monitored}
-    down = [node for node in checkup.nodes if not node.live_view]
+    # A Cluster node that has lost its nodes.conf no longer knows its shard either.
+    down = [n for n in checkup.nodes if not n.live_view or (n.cluster and len(n.cluster.nodes) == 1)]
     if in_cluster or len(names) > 1:
         shards = [[*checkup.shard_of(primary), *down] for primary, _ in checkup.primaries]
     else:

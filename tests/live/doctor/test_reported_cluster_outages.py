@@ -212,6 +212,7 @@ def test_a_former_primary_came_back_without_its_nodes_conf(cluster: Fleet) -> No
     (a.folder / "nodes.conf").unlink()
     with restarted(cluster, a):
         until(lambda: "noaddr" in str(cluster_nodes(b)))
+        assert "no crash" not in doctor(b, a).summary
         cure("foreign-node", b, a)
         until(lambda: a.client().role()[0] == "slave")
         wait_for_sync(a, cluster.replica)
