@@ -20,7 +20,7 @@ async def refusal_error(sides: OldSide, reason: Reason) -> RedkeepError:
         first = error.next
         if goal == "abandon" and state_of(replace(facts, old="unknown")) not in ("stale", "following"):
             first = joined("; ", [first, _by_hand(sides)])
-        error.next = first if facts.missing else advice(facts, goal, first)
+        error.next = first if facts.missing not in ("", "removed") else advice(facts, goal, first)
         return error
     if reason == "hosts" and isinstance(sides, Sides):
         try:
