@@ -31,7 +31,8 @@ def test_passwords_stay_and_apply_does_not_revive_the_old_primary(tmp_path_facto
         new.run("migrate", str(old.run.file), "--yes").ok()
         if mode != "standalone":
             new.run("migrate", "--cancel", *READY).ok()
-            assert old.apply() == []
+            # The old Sentinels list the new server if they have seen it as a replica.
+            assert {step["stage"] for step in old.apply()} <= {"reset"}
             new.run("migrate", str(old.run.file), "--yes").ok()
         for option in ("--cut-over", "--finish"):
             new.run("migrate", option, *READY).ok()
