@@ -67,15 +67,16 @@ def test_target_that_fills_up_is_named_with_its_memory(cluster):
 
 
 def test_move_finishes_if_its_large_key_is_in_both_shards(cluster):
-    key, value = key_in_slot(SLOT), os.urandom(20 * MIB)
+    slot = SLOT - 1  # an earlier test can have moved SLOT
+    key, value = key_in_slot(slot), os.urandom(20 * MIB)
     source, target, ids = cluster.admin(0), cluster.admin(1), cluster.ids()
     source.set(key, value)
-    target.execute_command("CLUSTER", "SETSLOT", SLOT, "IMPORTING", ids[0])
-    source.execute_command("CLUSTER", "SETSLOT", SLOT, "MIGRATING", ids[1])
+    target.execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", ids[0])
+    source.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", ids[1])
     auth = ("AUTH2", "redkeep", cluster.admin_password)
     source.execute_command("MIGRATE", "127.0.0.1", cluster.first + 1, key, 0, 60_000, "COPY", *auth)
     source.append(key, "newer")
     limit_target(cluster, 15 * MIB)  # room for one copy and a half
     result = cluster.reshard()
     assert result["both_sides"]["keys"] == 1
-    assert cluster.admin(cluster.owner_of(SLOT)).strlen(key) == len(value) + len("newer")
+    assert cluster.admin(cluster.owner_of(slot)).strlen(key) == len(value) + len("newer")

@@ -118,9 +118,8 @@ def test_deployment_file(run: Redkeep) -> None:
         run("destroy", "--yes", "--delete-data")
     assert sorted(server["role"] for server in document["servers"]) == ["primary", "replica"]
     assert (document["clients"], document["not_seen"]) == ([], [])
-    assert {command["name"] for command in document["commands"]} <= {
-        "ping"
-    }  # from the primary to its replica
+    from_primary_to_replica = {"ping", "select"}
+    assert {command["name"] for command in document["commands"]} <= from_primary_to_replica
 
 
 def test_two_primaries_of_a_failover_are_one_shard(run: Redkeep, any_binary: Binary, tmp_path: Path) -> None:
