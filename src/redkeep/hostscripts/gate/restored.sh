@@ -22,8 +22,9 @@ is_locked() {
 
 # was_stopped_for FILE: true if the server stopped just after the file got its name, and that was a moment ago. Then the
 # restore was killed during this restart. The server has accepted no write since, and would otherwise start empty.
+# The restore touches the file when it names it. The ctime would also change when the restore deletes its other link.
 was_stopped_for() {
     local named stopped
-    named=$(stat -c %Z "$1") && stopped=$(stat -c %Y server.log) || return
+    named=$(stat -c %Y "$1") && stopped=$(stat -c %Y server.log) || return
     ((named <= stopped && stopped <= named + 15 && $(date +%s) <= named + 60))
 }

@@ -66,6 +66,7 @@ class StagedFile:
                     tr("a failover has interrupted the restore"), where=name, next=again_advice()
                 )
             await client.call("CONFIG", "REWRITE")  # settings that were changed by hand survive the restart
+            os.utime(self._descriptor)  # for was_stopped_for in the gate
             (self._data / "restore.staged").replace(self._data / "restore.rdb")
             self._stopped = True
             try:
