@@ -182,7 +182,7 @@ def _sent_by_redkeep(
     own = _own_commands(clients)
     # These connect too briefly for CLIENT LIST: the scripts on a host of Redkeep, and a status or check.
     if deployment_of(second.get("config_file", "")):
-        own |= {"auth", "info", "role", "config", "cluster"}
+        own |= {"auth", "info", "role", "config", "cluster", "script"}
     if calls["config"] and (calls["acl"] or calls["module"]):
         own |= _LOOKING
     own -= {_last_command(c) for c in clients if number(c.get("idle")) <= 2 and not is_own(c)}
