@@ -126,7 +126,7 @@ def test_damaged_file_without_a_replica_is_salvaged(fresh_lab: LabFactory, tmp_p
     site = deploy(fresh_lab, tmp_path, text, ("a11",))
     write(site, "before")
     files = f"/var/lib/redkeep/{NAME}/6379/data/appendonlydir/*.incr.aof"
-    site.lab.exec("a11", f"truncate -s +4096 {files}")
+    site.lab.exec("a11", f"echo damaged | tee -a {files} && sync {files}")
     site.lab.power_cut("a11")
     site.lab.power_on("a11")
     site.lab.wait_ready("a11")
