@@ -21,6 +21,7 @@ from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
 from redkeep.wire.client import Login
+from tests.cli import CliResult
 
 from . import Lab
 
@@ -49,3 +50,8 @@ async def _run_doctor(lab: Lab, names: Sequence[str], port: int, password: str, 
     finally:
         await asyncio.gather(*(h.close() for h in hosts.values()))
     return list(run_rules(inspected).report.findings)
+
+
+def findings_in(result: CliResult) -> list[Finding]:
+    """Reads the output of ``check --json``."""
+    return [Finding(**{k: v for k, v in f.items() if k != "next_argv"}) for f in result.json["findings"]]

@@ -14,6 +14,7 @@ from tests.cli import Redkeep
 
 from .blogpost import SENTINEL_HOSTS, WEAK_PASSWORD, BlogPost
 from .conftest import LabFactory
+from .doctoring import findings_in
 from .site import Site, eventually
 
 pytestmark = pytest.mark.long
@@ -35,9 +36,7 @@ class Case:
     repaired: bool = False
 
     def check(self, *arguments: str) -> list[Finding]:
-        return [
-            Finding(**f) for f in self.run("check", *arguments, ALLOW_CLEAR_TEXT, "--json").json["findings"]
-        ]
+        return findings_in(self.run("check", *arguments, ALLOW_CLEAR_TEXT, "--json"))
 
     def fix(self, *targets: str) -> dict[str, Any]:
         result = self.run("check", *targets, ALLOW_CLEAR_TEXT, "--fix", "--yes", "--json", timeout=240)

@@ -15,7 +15,7 @@ from redkeep.model.finding import Finding
 
 from . import Lab
 from .conftest import LabFactory
-from .doctoring import run_doctor
+from .doctoring import findings_in, run_doctor
 from .site import Site, eventually, unit
 
 HOSTS = ("a11", "a12", "a13")
@@ -34,7 +34,7 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
 
 
 def run_check(site: Site) -> list[Finding]:
-    return [Finding(**f) for f in site.run("check", "--json").json["findings"]]
+    return findings_in(site.run("check", "--json"))
 
 
 def findings_of(findings: list[Finding], rule: str) -> list[Finding]:
