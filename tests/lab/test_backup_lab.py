@@ -145,7 +145,8 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
     with s3_server(lab, tmp_path):
         site.write(f"mode: standalone\naccept_risk: true\n{COMMON_SETTINGS}{BACKUP}")
         site.apply()
-        lab.exec("a11", "systemctl stop redkeep-shop-backup.timer redkeep-shop-backup-writes.timer")
+        timers = "redkeep-shop-backup.timer redkeep-shop-backup-writes.timer"
+        lab.exec("a11", f"systemctl stop {timers}")
         set_and_store(0)  # starts a chain: an AOF base and the writes after it
         time_before_skew = set_and_store(1)
         lab.set_clock("a11", 600)
@@ -153,7 +154,9 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
         lab.set_clock("a11", 0)
         time_without_all_writes = set_and_store(3)
         assert "was ahead" in evidence(site, "backup-unproven")
+        site.apply()  # starts the timers, without which a restart is refused
         site.run("restart", "--yes").ok()
+        lab.exec("a11", f"systemctl stop {timers}")
         set_and_store(4)  # a second chain begins
         time_after_restart = set_and_store(5)
         assert not evidence(site, "backup-unproven")
