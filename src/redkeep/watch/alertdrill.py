@@ -22,6 +22,8 @@ from redkeep.watch.replies import Failure
 
 #: Seconds for which writes are paused: long enough for an alert.
 _PAUSE_S = NO_WRITES_ALERT_S + 2
+#: Seconds by which the pause is longer than an alert needs, and shorter than the Sentinels tolerate.
+_MARGIN_S = 1
 #: Seconds to wait for the recovery message. After recent incidents, redkeep watch sends that message later.
 _TIMEOUT_S = 900.0
 
@@ -32,9 +34,11 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
     No write is lost: clients wait, and the server ends the pause by itself.
     """
     # The pause also blocks the hello messages that Sentinels send every two seconds, so the primary could seem down.
-    if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE_S * 1000:
+    tolerated_s = spec.timing.detection_ms // 1000 - _MARGIN_S if spec.mode == "sentinel" else _PAUSE_S
+    pause_s = max(min(_PAUSE_S, tolerated_s), NO_WRITES_ALERT_S + _MARGIN_S)
+    if pause_s > tolerated_s:
         raise RefusedError(
-            tr("the Sentinels would treat a pause of {pause_s:.0f} s as a failure", pause_s=_PAUSE_S),
+            tr("the Sentinels would treat a pause of {pause_s:.0f} s as a failure", pause_s=pause_s),
             where=f"{file}: failover",
             next=tr("{watch} sends a test message, and pauses nothing", watch=Run("watch", "--test")),
         )
@@ -63,7 +67,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
                 "pause all writes to {shard} of {deployment} for {pause_s:.0f} s?",
                 shard=shard,
                 deployment=spec.name,
-                pause_s=_PAUSE_S,
+                pause_s=pause_s,
             ),
             tr("Clients wait meanwhile."),
         )
@@ -72,13 +76,13 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
                 tr("nothing was done"), next=tr("{drill} asks again", drill=Run("drill", "alert"))
             )
         began = now()
-        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE_S * 1000), "WRITE")
+        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(pause_s * 1000), "WRITE")
         emit(
             Note(
                 tr(
                     "{node} pauses writes for {pause_s:.0f} s; expect an alert, then a recovery message",
                     node=node.name,
-                    pause_s=_PAUSE_S,
+                    pause_s=pause_s,
                 )
             )
         )

@@ -15,10 +15,12 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(400)]
 
 
-def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path: Path) -> None:
-    site, receiver = Site(tmp_path, "cluster", 6), Receiver()
+@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
+def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path: Path, mode: str) -> None:
+    site, receiver = Site(tmp_path, mode, 6), Receiver()
     site.run.environment = {**site.run.environment, "SHOP_ALERTS": receiver.url}
     site.write("alerts: {to: [{env: SHOP_ALERTS}]}\ndrills: allowed\n")
+    site.run.write(site.run.file.read_text().replace("failover: fast\n", ""))
     site.apply()
     log = tmp_path / "watch.log"
     with log.open("w") as output:
@@ -30,8 +32,9 @@ def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path:
         result = site.run("drill", "alert", "--yes", "--json").ok().json
         assert result["messages"] == {"SHOP_ALERTS": 2}
         first, second = receiver.titles
-        assert first == f"{site.name}: shard 1 takes no writes"
-        assert second.startswith(f"{site.name}: recovered. Shard 1 took no writes for ")
+        shard = "shard 1" if mode == "cluster" else "the primary"
+        assert first == f"{site.name}: {shard} takes no writes"
+        assert second.startswith(f"{site.name}: recovered. {shard.capitalize()} took no writes for ")
         assert "took over" not in second
     finally:
         process.send_signal(signal.SIGINT)

@@ -30,7 +30,7 @@ def drill(
         None,
         metavar="FAULT...",
         help=f"Fault to cause. Several faults run one after the other.\n{_FAULT_LIST}\n"
-        "- alert: causes no fault, and tests that the messages of 'redkeep watch' arrive",
+        "- alert: pauses one shard's writes for up to 5 s, and tests that the messages of 'redkeep watch' arrive",
     ),
     target: str | None = typer.Option(
         None,
