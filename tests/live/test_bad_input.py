@@ -405,6 +405,7 @@ def test_destroy_mentions_data_that_was_kept_earlier(deployment: Standalone) -> 
         assert deployment.client().get("k") is None
         result = deployment("destroy", "--yes", "--delete-data").ok()
         assert f"removed earlier is still in {kept_folder}" in result.stdout
+        assert f"rm -r {kept_folder}" in result.stdout
         assert kept_folder.exists()
         assert not deployment.base.exists()
     finally:

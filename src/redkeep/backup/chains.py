@@ -88,17 +88,17 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
         later_starts = [
             c.since for c in available if c.since > second and _chains_covering(available, c.since)
         ]
-        nearest_seconds = filter(
-            None, (last_restorable_second(available, before=second), min(later_starts, default=0))
-        )
+        earlier, later = last_restorable_second(available, before=second), min(later_starts, default=0)
+        nearest = either(with_other_backup("--at", iso_time(n)) for n in (earlier, later) if n)
+        if later and not earlier:
+            nearest = tr(
+                "the stored writes begin only later. For their first second: {command}", command=nearest
+            )
         raise UsageError(
             tr("the backups do not have all writes up to {time}", time=iso_time(second))
-            + _reshard_between(
-                available, last_restorable_second(available, second), min(later_starts, default=0)
-            ),
+            + _reshard_between(available, earlier, later),
             where=tr("the backup store"),
-            next=either(with_other_backup("--at", iso_time(n)) for n in nearest_seconds)
-            or Run("backup list"),
+            next=nearest or Run("backup list"),
         )
     snapshots = []
     for chain in chosen:

@@ -260,12 +260,12 @@ def _at(catalog: Catalog, second: int, owner: str) -> Backup:
             error.what += tr(
                 ": no writes are stored, only snapshots (writes need backup.every and an append-only file)"
             )
-            backups = (backup for period in _periods(catalog, owner) for backup in period.backups)
-            if before := next((b for b in backups if b.second <= second and b.can_be_default), None):
-                error.next = tr(
-                    "for the last snapshot before that time: {command}",
-                    command=with_other_backup(before.id),
-                )
+        backups = (backup for period in _periods(catalog, owner) for backup in period.backups)
+        covered = last_restorable_second(chains, before=second)
+        if before := next((b for b in backups if covered < b.second <= second and b.can_be_default), None):
+            error.next = tr(
+                "for the last snapshot before that time: {command}", command=with_other_backup(before.id)
+            )
         for other in () if owner else catalog.owners.values():
             if any(first <= second <= last for first, last in restorable_ranges(other.chains)):
                 whose = tr("these hosts before their restore") if other == catalog.own else str(other)

@@ -48,7 +48,7 @@ STAGES = {
     "forget": tr("forget removed servers"),
     "reset": tr("reset Sentinels"),  # one after the other
     "clean": tr("clean up hosts"),
-    "tidy": tr("remove old nodes from the hosts' files"),
+    "tidy": tr("record the change in the hosts' files"),
     "close": tr("close ports in the hosts' firewalls"),
     "tls": tr("begin the next part of the change of TLS"),
 }

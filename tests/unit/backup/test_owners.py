@@ -159,3 +159,14 @@ def test_the_timers_of_hosts_start_at_different_seconds():
     files = [file for number in range(9) for file in units(Layout("/x", "shop"), number)]
     lines = [line for file in files for line in file.content.splitlines() if line.startswith(b"OnCalendar")]
     assert len({line.rpartition(b":")[2] for line in lines}) == 18
+
+
+@pytest.mark.parametrize(
+    ("second", "advice"),
+    [(50, "begin only later"), (150, id_at(100)), (650, "--at"), (750, id_at(700))],
+    ids=["before all", "before the writes", "after the writes", "after a later snapshot"],
+)
+def test_a_time_without_stored_writes_leads_to_the_last_data_before_it(second, advice):
+    with pytest.raises(RedkeepError) as raised:
+        chosen(catalog(owner("p", 0, 100, 500, 700, chain=(300, 600))), at=second)
+    assert advice in raised.value.next

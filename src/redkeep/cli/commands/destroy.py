@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 import typer
 
 from redkeep.cli.inputs import load_spec
@@ -25,6 +27,8 @@ def destroy(
     Example: redkeep destroy
 
     The servers' data is kept in a folder on each host, unless you add --delete-data.
+
+    Folders that were kept earlier are listed, and never deleted.
     """
     spec = load_spec(file)
     from redkeep.migrate.destroying import leave_migration
@@ -52,6 +56,9 @@ def destroy(
                     folders=", ".join(folders),
                 )
             )
+            if delete_data:
+                command = shlex.join(["rm", "-r", *folders])
+                out(tr("To delete that too, run on {host}:", host=host) + f"\n  {command}")
         for host, reason in sorted(result.unreached.items()):
             out(
                 tr(

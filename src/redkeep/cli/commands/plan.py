@@ -34,7 +34,8 @@ def plan(
 
     This command changes nothing. It also shows which failures the deployment will survive.
 
-    The exit status is 1 if 'redkeep apply' would refuse the plan.
+    The exit status is 1 if 'redkeep apply' would refuse the plan. It is 2 or 4 if the file is refused before
+    there is a plan.
     """
     spec, takeover_password = load_for_apply(file)
     from redkeep.usecases.plan import plan as use_case

@@ -32,7 +32,7 @@ def restore(
     backup_id: str = typer.Argument(
         "",
         metavar="[ID]",
-        help="Backup to restore (see 'redkeep backup list'). Default: the newest verified backup that is not empty.",
+        help="Backup to restore (see 'redkeep backup list'). Default: the newest that is not empty, damaged or a safety backup.",
     ),
     at: str = typer.Option(
         "",
