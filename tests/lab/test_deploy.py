@@ -37,8 +37,9 @@ def hosts_with(distribution: str, names: tuple[str, ...]) -> dict[str, str]:
 
 
 def assert_no_warnings(site: Site) -> None:
-    checked = site.run("check", "--json").json
-    assert not [f for f in checked["findings"] if f["severity"] != "info"], checked["findings"]
+    """Except for flaws of the engine, which depend on the updates that Debian has published."""
+    findings = site.run("check", "--json").json["findings"]
+    assert not [f for f in findings if f["severity"] != "info" and f["rule"] != "version-end-of-life"]
 
 
 def assert_unchanged(site: Site) -> None:

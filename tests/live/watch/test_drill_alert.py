@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 from pathlib import Path
@@ -28,7 +29,11 @@ def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path:
             site.run.argv("watch"), cwd=tmp_path, env=site.run.variables(), stdout=output, stderr=output
         )
     try:
-        until(lambda: "take writes" in log.read_text(), seconds=60, what="the first observation")
+        until(
+            lambda: re.search("take writes|Writes work", log.read_text()),
+            seconds=60,
+            what="the first observation",
+        )
         result = site.run("drill", "alert", "--yes", "--json").ok().json
         assert result["messages"] == {"SHOP_ALERTS": 2}
         first, second = receiver.titles
