@@ -102,7 +102,7 @@ alerts:
   heartbeat: {env: SHOP_HEARTBEAT}   # URL of a monitoring service, requested every minute while the watch runs
   language: en                       # en | zh
 
-# auto: TLS is on if traffic uses public addresses at the first apply, and the server supports it. It cannot be changed later.
+# auto: TLS is on if traffic uses public addresses at the first apply, and the server supports it. Later it can only be turned on.
 tls: auto                         # auto | true | false | both (on the way from false to true)
 
 # Time without an answer after which a primary is replaced: fast (2 s; Sentinel 1.25 s), balanced (5 s), patient (15 s;

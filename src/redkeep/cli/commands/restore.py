@@ -32,7 +32,8 @@ def restore(
     backup_id: str = typer.Argument(
         "",
         metavar="[ID]",
-        help="Backup to restore (see 'redkeep backup list'). Default: the newest that is not empty, damaged or a safety backup.",
+        help="Backup to restore (see 'redkeep backup list'). "
+        "Default: the newest that is not empty, damaged or a safety backup.",
     ),
     at: str = typer.Option(
         "",
