@@ -88,7 +88,8 @@ def plan_text(
             tr("\nEngine: {title}\n", title=engine.title)
             + bullets([*filter(None, [engine.why]), *engine.notes, *engine.doubts])
         )
-    elif is_new and (openings := [f"{s.host}: {s.why}" for s in steps if s.action == "open-ports"]):
+    openings = [f"{s.host}: {s.why}" for s in steps if s.action == "open-ports"]
+    if openings and is_new and not everything:  # otherwise they are among the steps
         parts.append(tr("\nPorts that apply opens in the hosts' firewalls:\n") + bullets(openings))
     if planned.accounts and (
         is_new or everything or not (steps or before_question) or any(s.action == "set-users" for s in steps)
