@@ -164,19 +164,16 @@ def new_password(case: Case, repaired: None) -> None:
     if case.post.password != WEAK_PASSWORD:
         return
     post = case.post
-    sentinel_findings, cluster_findings = case.check(*case.sentinel_targets), case.check(*post.cluster_urls())
-    lines = [
-        line
-        for findings in (sentinel_findings, cluster_findings)
-        for line in finding_of(findings, "weak-password").commands
-    ]
     # Both deployments get the same new password, so that one client configuration works for both.
-    script = "\n".join(line for line in lines if not line.startswith("NEW="))
     password = os.urandom(16).hex()
     environment = {**os.environ, "REDISCLI_AUTH": WEAK_PASSWORD, "NEW": password}
-    result = post.lab.run(["bash", "-c", f"set -o pipefail; {script}"], env=environment)
-    assert result.returncode == 0, result.stdout + result.stderr
-    assert "ERR" not in result.stdout
+    for targets in (case.sentinel_targets, post.cluster_urls()):  # each fix changes its shell's password
+        lines = finding_of(case.check(*targets), "weak-password").commands
+        script = "\n".join(line for line in lines if not line.startswith("NEW="))
+        result = post.lab.run(["bash", "-c", f"set -o pipefail; {script}"], env=environment)
+        assert result.returncode == 0, result.stdout + result.stderr
+        assert "ERR" not in result.stdout
+        assert "NOAUTH" not in result.stdout
     post.password = password
 
 

@@ -205,6 +205,6 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
 
 
 if __name__ == "__main__":
-    for name in ("rclone", "redis-6.2", "redis-8"):
+    for name in ("rclone", "python", "redis-6.2", "redis-8"):  # the lab cannot download them
         downloaded(name)
     print("servers for tests:", *available())
