@@ -89,14 +89,14 @@ class Application:
                 found |= {number for number, w in writes.items() if w.is_in(replies[w.read])}
         return found
 
-    def wrong_values(self) -> list[str]:
+    def wrong_values(self, access: Access | None = None) -> list[str]:
         """Describes each key whose value is not the result of its journal. Raises like ``read``.
 
         A key that has lost a change may have any value, because ``kept restore`` can bring it back without its journal.
         """
         lost = {change(n, tag_of(n))[1] for n in self.ledger.excused if n % KINDS >= FIRST_CHANGE}
         wrong = []
-        with closing(Router(lambda: self.access, 10)) as router:
+        with closing(Router(lambda: access or self.access, 10)) as router:
             for tag in range(TAGS):
                 reads = [["LRANGE", journal_of(tag), 0, -1], *reads_of(tag)]
                 replies = router.send(tag, [["MULTI"], *reads, ["EXEC"]])

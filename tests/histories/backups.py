@@ -131,9 +131,7 @@ def _restore_all(
         if result.status in REFUSED or world.on_old_server:
             return result
         world.ledger.arriving = needed
-        # Behind a stopped proxy, the application cannot read. Then ``settle`` looks for the needed writes.
-        readable = all(trouble.name != "stop-proxy" for trouble in world.open_troubles)
-        if done(world, result) and readable and judges.within(20, lambda: world.probes.outage_seconds() < 1):
+        if done(world, result) and judges.within(20, lambda: world.probes.outage_seconds() < 1):
             found = judges.read(world, world.ledger.all())
             too_new = found & world.ledger.sent_after(period[1] + 2) if period else set()
             if needed - found or too_new:

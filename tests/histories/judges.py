@@ -10,6 +10,7 @@ from typing import Any
 
 from .ledger import Acknowledgement
 from .resp import Refused
+from .routing import Access
 from .verdicts import Violation
 from .world import Trouble, World
 
@@ -45,12 +46,18 @@ def one_primary(world: World) -> None:
 
 
 def read(world: World, numbers: Collection[int]) -> set[int]:
-    return _patiently(lambda: world.app.read(numbers))
+    return _patiently(lambda: world.app.read(numbers, _past_stopped_proxy(world)))
 
 
 def right_values(world: World) -> None:
-    if wrong := _patiently(world.app.wrong_values):
+    if wrong := _patiently(lambda: world.app.wrong_values(_past_stopped_proxy(world))):
         raise Violation("wrong-value", f"{len(wrong)} keys, such as: {'; '.join(wrong[:3])}")
+
+
+def _past_stopped_proxy(world: World) -> Access | None:
+    """The data is judged on the servers then. ``ok_is_true`` still writes through the proxy."""
+    stopped = any(trouble.name == "stop-proxy" for trouble in world.open_troubles)
+    return world.access if stopped and not world.on_old_server else None
 
 
 def _patiently(reading: Callable[[], Any]) -> Any:
