@@ -405,11 +405,12 @@ def test_destroy_mentions_data_that_was_kept_earlier(deployment: Standalone) -> 
         assert deployment.client().get("k") is None
         result = deployment("destroy", "--yes", "--delete-data").ok()
         assert f"removed earlier is still in {kept_folder}" in result.stdout
-        assert f"rm -r {kept_folder}" in result.stdout
         assert kept_folder.exists()
         assert not deployment.base.exists()
+        subprocess.run(["sh", "-c", result.stdout.splitlines()[-1]], check=True)
+        assert not kept_folder.exists()
     finally:
-        shutil.rmtree(kept_folder)
+        shutil.rmtree(kept_folder, ignore_errors=True)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")

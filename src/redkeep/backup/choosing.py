@@ -263,9 +263,10 @@ def _at(catalog: Catalog, second: int, owner: str) -> Backup:
         backups = (backup for period in _periods(catalog, owner) for backup in period.backups)
         covered = last_restorable_second(chains, before=second)
         if before := next((b for b in backups if covered < b.second <= second and b.can_be_default), None):
-            error.next = tr(
+            snapshot = tr(
                 "for the last snapshot before that time: {command}", command=with_other_backup(before.id)
             )
+            error.next = either([snapshot, error.next]) if covered else snapshot
         for other in () if owner else catalog.owners.values():
             if any(first <= second <= last for first, last in restorable_ranges(other.chains)):
                 whose = tr("these hosts before their restore") if other == catalog.own else str(other)

@@ -170,3 +170,4 @@ def test_a_time_without_stored_writes_leads_to_the_last_data_before_it(second, a
     with pytest.raises(RedkeepError) as raised:
         chosen(catalog(owner("p", 0, 100, 500, 700, chain=(300, 600))), at=second)
     assert advice in raised.value.next
+    assert second < 600 or "--at" in raised.value.next

@@ -58,7 +58,7 @@ def destroy(
             )
             if delete_data:
                 command = shlex.join(["rm", "-r", *folders])
-                out(tr("To delete that too, run on {host}:", host=host) + f"\n  {command}")
+                out(tr("To delete that too, run on {host} as root:", host=host) + f"\n  {command}")
         for host, reason in sorted(result.unreached.items()):
             out(
                 tr(
