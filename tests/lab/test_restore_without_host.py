@@ -114,7 +114,9 @@ def test_the_former_primary_stores_no_old_keys_and_keeps_the_claim(
     ends_well(site)
     eventually(lambda: site.run("kept", "show", "--all").text.index("before a restore"))
     assert "kept restore" not in site.run("kept", "show", "--all").text
-    site.run("kept", "restore", "--all", "--yes").error(4, "before a restore", "--keys")
+    # The power cut can leave copies on the other hosts too, which --all would restore.
+    (old,) = [copy["id"] for copy in site.status()["kept"] if copy["host"] == absent and copy["files"]]
+    site.run("kept", "restore", old, "--yes").error(4, "before a restore", "--keys")
 
 
 @pytest.mark.long

@@ -402,7 +402,7 @@ def test_what_cannot_be_taken_over_says_so_first_and_its_migrate_command_works(
     refusal = run("plan", env=ENV)
     refusal.error(4, "cannot take over h1:6379", "CONFIG")
     command = " ".join(refusal.transcript.split()).rpartition("then: redkeep ")[2]
-    assert command in said
-    run("init", "-f", "new.yaml", "--mode", "standalone", "--host", lab["a12"].ssh).ok()
+    assert command in said.replace(" --allow-clear-text", "")  # init passes its own option on
+    run("init", "--allow-clear-text", "-f", "new.yaml", "--mode", "standalone", "--host", lab["a12"].ssh).ok()
     run("apply", "-f", "new.yaml", "--yes").ok()
     run(*command.split(), "--yes", "--allow-clear-text", env=ENV).ok()

@@ -146,7 +146,7 @@ def test_recovery_and_growth_are_on_disk(fresh_lab, tmp_path):  # noqa: F811
         cuts.after("salvage", "a11", "--yes")
         damaged = next(copy["id"] for copy in site.status()["kept"] if copy["reason"] == "damaged")
         cuts.after("kept", "dismiss", damaged, "--yes")
-        assert damaged not in str(site.status()["kept"])
+        assert damaged not in [copy["id"] for copy in site.status()["kept"]]
 
         cuts.hosts = hosts[:2]
         site.write(text + "mode: standalone\ntls: false\nreplicas: 1", only=cuts.hosts)
