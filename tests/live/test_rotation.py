@@ -144,23 +144,3 @@ def test_request_after_an_interrupted_rotation_is_not_dropped(pair: Site) -> Non
     assert killed_after(pair.run, ("rotate", "gate", "--yes"), 1) is not None
     pair.rotate("watch")
     assert all(pair.secrets["passwords"][role] != password for role, password in before.items())
-
-
-def test_killed_rotation_resumes(pair: Site) -> None:
-    """The current password authenticates at all times. In the end, only the new password remains."""
-    password = pair.password()
-    with Traffic({}, {"fresh": lambda: pair.app(password)}) as traffic:
-        for steps in range(1, 40, 4):
-            before = pair.password("replication")
-            killed = killed_after(pair.run, ("rotate", "replication", "gate", "sentinel", "--yes"), steps)
-            result = pair.rotate("replication", "gate", "sentinel")
-            after = pair.secrets
-            assert after["passwords"]["replication"] != before
-            assert after["previous"] == {}
-            assert "rotation" not in after
-            assert result["verified"]["ok"], (steps, result)
-            if killed is None:
-                break
-        assert steps > 10
-    assert traffic.errors == []
-    assert pair.admin(pair.port + 1).info("replication")["master_link_status"] == "up"

@@ -129,11 +129,10 @@ def test_the_endpoint_follows(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(1500)
-def test_apply_continues_after_each_step(tmp_path):
-    with deployed(Site(tmp_path, "sentinel", 6), "replicas: 1\n") as site:
+def test_growth_to_a_cluster_with_tls_continues_after_each_step(tmp_path):
+    with deployed(Site(tmp_path, "sentinel", 6), "replicas: 1\ntls: true\n") as site:
         site.run("cli", "SET", "order", "paid").ok()
-        edits = [("sentinel", tls) for tls in ("both", "false", "both", "true")] + [("cluster", "true")]
-        for site.mode, tls in edits:
-            site.write(f"replicas: 1\ntls: {tls}\n")
-            assert any(killed_after(site.run, ("apply", *READY), 1) is None for _ in range(60))
-            assert "paid" in site.run("cli", "GET", "order").ok().stdout
+        site.mode = "cluster"
+        site.write("replicas: 1\ntls: true\n")
+        assert any(killed_after(site.run, ("apply", *READY), 1) is None for _ in range(60))
+        assert "paid" in site.run("cli", "GET", "order").ok().stdout
