@@ -33,6 +33,9 @@ from typing import Any
 
 import hiredis
 from redis import Redis
+
+sys.path.insert(0, str(Path(__file__).parent.parent))
+
 from tests.live.servers import downloaded
 
 from redkeep.model.slots import SLOTS, key_slot

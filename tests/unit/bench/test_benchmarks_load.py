@@ -6,6 +6,7 @@ Most benchmarks need minutes or whole hosts, so tests/live/test_benchmarks.py ru
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -41,6 +42,15 @@ def test_every_benchmark_loads_with_all_its_imports() -> None:
     statements = {s for file in FILES for s in imports(file.read_text()) if "__future__" not in s}
     program = "\n".join([*(f"import bench.{file.stem}" for file in FILES), *sorted(statements)])
     result = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.mark.parametrize(
+    "script", re.findall(r"`python (bench/\w+\.py)", (ROOT / "bench/README.md").read_text())
+)
+def test_a_benchmark_starts_as_its_page_says(script):
+    """A script does not find the packages of the current folder by itself."""
+    result = subprocess.run([sys.executable, script, "--help"], cwd=ROOT, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
 
 
