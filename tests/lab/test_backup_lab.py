@@ -154,6 +154,8 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
         lab.set_clock("a11", 0)
         time_without_all_writes = set_and_store(3)
         assert "was ahead" in evidence(site, "backup-unproven")
+        for command in ("status", "check"):
+            assert "redkeep restart a11:6379" in site.run(command, "--json").stdout
         site.apply()  # starts the timers, without which a restart is refused
         site.run("restart", "--yes").ok()
         lab.exec("a11", f"systemctl stop {timers}")

@@ -250,6 +250,8 @@ class BackupTimes(Value):
     unscheduled: bool = False
     #: false if the script's output goes to no journal, because systemd does not run it
     journal: bool = True
+    #: the server whose timestamps are in the future, if that is the ``problem``
+    node_ahead: str = ""
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("snapshot", "writes")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import re
 import shlex
 import time
 from collections.abc import Iterable, Mapping
@@ -20,6 +21,8 @@ from redkeep.state.secrets.passwords import BACKUP
 
 #: Without systemd, the script counts as scheduled for this number of seconds after a run. It should run every 300.
 _SCHEDULER_SILENCE_S = 900
+#: What ``check_clock`` in ``backup/chain.sh`` records.
+_WRONG_TIMESTAMPS = re.compile(r"the clock of \S+ was ahead; (\S+) writes wrong timestamps ")
 
 
 def store_id(address: str, key: str) -> str:
@@ -49,11 +52,13 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     def latest(key: str) -> int:
         return max((times[0] for times in times_in(key)), default=0)
 
-    problems = [
-        f"{host}: " + recognized(problem)
+    recorded = {
+        host: problem
         for host, state in sorted(states.items())
         if (problem := state.get("problem-writes") or state.get("problem-due"))
-    ]
+    }
+    problems = [f"{host}: " + recognized(problem) for host, problem in recorded.items()]
+    ahead = _WRONG_TIMESTAMPS.match(next(iter(recorded.values()), ""))
     if settings.every is None:
         return BackupTimes(0, problem=problems[0]) if problems else None
     # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
@@ -69,6 +74,7 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         writes=min((times[0] for times in writes), default=None),
         unverified_since=min((times[1] for times in writes if len(times) > 1), default=None),
         problem=problems[0] if problems else "",
+        node_ahead=ahead[1] if ahead else "",
         scheduled_since=since and max(since, latest("store-changed")),
         unreadable=tuple(sorted(hosts.keys() - states.keys())),
         other_store=tuple(other_store) if deployment.unfinished.was_applied(deployment.spec) else (),

@@ -8,7 +8,13 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes, Checkup
-from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes, where_to_look
+from redkeep.planning.health.backups import (
+    overdue_snapshot,
+    overdue_writes,
+    restart_advice,
+    unverified_writes,
+    where_to_look,
+)
 
 
 @rule("backup-overdue", "error")
@@ -32,11 +38,12 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
 def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
     if checkup.backup and checkup.backup.problem:
         evidence = tr("the last backup failed on {problem}", problem=checkup.backup.problem)
+        scheduled = checkup.spec and checkup.spec.backup and checkup.spec.backup.every
         yield FindingDraft(
             tr("deployment"),
             evidence,
             _look(checkup, checkup.backup)
-            if checkup.backup.journal and checkup.spec and checkup.spec.backup and checkup.spec.backup.every
+            if checkup.backup.node_ahead or (checkup.backup.journal and scheduled)
             else (tr("Take a backup now. If it fails, the command shows why:"), Run("backup now")),
         )
     elif checkup.backup and (evidence := unverified_writes(checkup.backup, checkup.time.timestamp())):
@@ -44,5 +51,6 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _look(checkup: Checkup, times: BackupTimes) -> tuple[str, str]:
-    advice, command = where_to_look(times, checkup.spec.name if checkup.spec else "NAME")
+    name = checkup.spec.name if checkup.spec else "NAME"
+    advice, command = restart_advice(times.node_ahead) if times.node_ahead else where_to_look(times, name)
     return advice + ":", command
