@@ -382,6 +382,13 @@ FUNCTIONS: Dict[str, Callable[..., Reply]] = {
 }
 
 
+def packed(data: bytes) -> bytes:
+    """Returns a zlib stream. It is compressed only if a sample shrinks: on pictures and archives, zlib is slow and useless."""
+    sample = b"".join(data[begin : begin + 2048] for begin in range(0, len(data), 128 << 10))
+    shrinks = len(zlib.compress(sample, 1)) < 0.9 * len(sample)
+    return zlib.compress(data, 1 if shrinks else 0)
+
+
 def serve() -> None:
     while True:
         signal.alarm(IDLE_SECONDS)
@@ -393,7 +400,7 @@ def serve() -> None:
             document, data = FUNCTIONS[name](*arguments)
         except OSError as error:
             document, data = {"errno": error.errno, "reason": error.strerror}, b""
-        reply = zlib.compress(json.dumps(document).encode() + b"\n" + data, 1)
+        reply = packed(json.dumps(document).encode() + b"\n" + data)
         sys.stdout.buffer.write(b"%d\n" % len(reply) + reply)
         sys.stdout.buffer.flush()
 
