@@ -383,7 +383,7 @@ FUNCTIONS: Dict[str, Callable[..., Reply]] = {
 
 
 def packed(data: bytes) -> bytes:
-    """Returns a zlib stream. It is compressed only if a sample shrinks: on pictures and archives, zlib is slow and useless."""
+    """Returns a zlib stream. It is compressed only if a sample shrinks, because zlib is slowest on data that does not."""
     sample = b"".join(data[begin : begin + 2048] for begin in range(0, len(data), 128 << 10))
     shrinks = len(zlib.compress(sample, 1)) < 0.9 * len(sample)
     return zlib.compress(data, 1 if shrinks else 0)
