@@ -11,3 +11,9 @@ def test_only_hosts_with_systemd_are_sent_to_the_journal(journal, advice):
     times = BackupTimes(snapshot=10_000, writes=1, journal=journal)
     (overdue,) = [c for c in backup_conditions(times, 3600, 10_000, "shop") if c.answer != "yes"]
     assert advice in overdue.text
+
+
+def test_all_problems_of_a_server_that_is_ahead_advise_its_restart():
+    times = BackupTimes(snapshot=10_000, writes=1, problem="a: its clock was ahead", node_ahead="a:6379")
+    problems = [c for c in backup_conditions(times, 3600, 10_000, "shop") if c.answer != "yes"]
+    assert ["restart a:6379" in c.text for c in problems] == [True, True]

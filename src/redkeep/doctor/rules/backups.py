@@ -8,13 +8,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes, Checkup
-from redkeep.planning.health.backups import (
-    overdue_snapshot,
-    overdue_writes,
-    restart_advice,
-    unverified_writes,
-    where_to_look,
-)
+from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes, where_to_look
 
 
 @rule("backup-overdue", "error")
@@ -51,6 +45,5 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _look(checkup: Checkup, times: BackupTimes) -> tuple[str, str]:
-    name = checkup.spec.name if checkup.spec else "NAME"
-    advice, command = restart_advice(times.node_ahead) if times.node_ahead else where_to_look(times, name)
+    advice, command = where_to_look(times, checkup.spec.name if checkup.spec else "NAME")
     return advice + ":", command

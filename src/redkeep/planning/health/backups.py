@@ -67,19 +67,21 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
 
 def where_to_look(times: BackupTimes, name: str) -> tuple[str, str]:
     """Returns the advice and the command for scheduled runs that failed or did not happen."""
+    if times.node_ahead:
+        return _restart(times.node_ahead)
     if times.journal:
         return tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'")
     return tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue")
 
 
-def restart_advice(node_ahead: str) -> tuple[str, Run]:
+def _restart(node_ahead: str) -> tuple[str, Run]:
     """A server's timestamps never decrease while it runs, so no new backup helps."""
     return tr("Restart it once; backups then recover within a few minutes"), Run("restart", node_ahead)
 
 
 def last_backup_condition(times: BackupTimes) -> Condition:
     problem = tr("the last backup failed on {problem}", problem=times.problem)
-    advice, command = restart_advice(times.node_ahead) if times.node_ahead else (_TAKE_ONE, Run("backup now"))
+    advice, command = _restart(times.node_ahead) if times.node_ahead else (_TAKE_ONE, Run("backup now"))
     text = times.problem and f"{problem}. {advice}: {command}"
     return Condition.unless(text, "backups", tr("the last backup succeeded"), command=command)
 
