@@ -76,8 +76,10 @@ class Deployment:
         self.computer = Computer(place, self.folder, log, commit)
         self.nodes: list[Node] = []
         self.admin = Login()
+        self.saved_mode = base.mode
 
     def save(self, file: File) -> None:
+        self.saved_mode = file["mode"]
         text = json.dumps(file)
         for name, port in self._ports.items():
             text = text.replace(f'"${name}"', str(port))

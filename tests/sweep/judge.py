@@ -105,9 +105,9 @@ class Judge:
         keeps_data = self._base.replicas > 0 or not edits[0].drops_persistence
         with _step("applying the edit"):
             self._workload.renew()
-            self._workload.follow()
             processes = self._processes()
             deployment.save(file)
+            self._workload.follow()
             plan = deployment.computer.run("plan", "--json")
             result = self._change("apply")
             if not result.ok:

@@ -68,8 +68,8 @@ class Workload:
         """Gives the application the present addresses, as the operator does after a change."""
         primaries = tuple(self._deployment.primaries())
         sentinels = tuple(node.address for node in self._deployment.nodes if node.sentinel)
-        if self._deployment.base.part == "growth":
-            sentinels = ()  # they stop first
+        if self._deployment.saved_mode != "sentinel":
+            sentinels = ()  # they stop first, so the plan tells applications to leave them before the change
         if self._cluster or len(primaries) == 1:
             access = replace(self._app.access, servers=primaries, sentinels=sentinels)
             if primaries and access != self._app.access:
