@@ -28,6 +28,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # Always cache bytecode. Otherwise thousands of processes would each compile all modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+# Container images often set this. It would hide a missing flush, and an error of the flush at exit.
+os.environ.pop("PYTHONUNBUFFERED", None)
 
 # Tests expect English, also on a Chinese computer.
 os.environ.pop("REDKEEP_LANG", None)

@@ -324,12 +324,13 @@ def test_interrupt_tells_the_user_to_run_the_command_again(tmp_path: Path) -> No
     assert stdout == ""
 
 
-def test_closed_output_pipe_ends_the_command_silently(tmp_path: Path) -> None:
+@pytest.mark.parametrize("words", ["schema", "--help", "keys --help", "backup -h", "backup now -h"])
+def test_closed_output_pipe_ends_the_command_silently(words: str, tmp_path: Path) -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
     try:
         result = subprocess.run(
-            [sys.executable, "-c", COMMAND, "schema"],
+            [sys.executable, "-c", COMMAND, *words.split()],
             cwd=tmp_path,
             stdout=write_end,
             stderr=subprocess.PIPE,

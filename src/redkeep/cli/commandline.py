@@ -12,7 +12,7 @@ from typing import Any, cast
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
-from redkeep.cli.output import CommandLineError, out
+from redkeep.cli.output import CommandLineError, out, out_verbatim
 from redkeep.cli.translatedhelp import TranslatingFormatter, summary
 from redkeep.messages import tr
 from redkeep.messages.language import ENGLISH, language
@@ -78,7 +78,19 @@ _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "
 _MAX_OPTION_WIDTH = 22
 
 
+def _print_help(ctx: Any, param: Any, requested: bool) -> None:
+    """Unlike Typer's callback, it treats a closed pipe and a full disk as every other output does."""
+    if requested and not ctx.resilient_parsing:
+        out_verbatim(ctx.get_help())
+        ctx.exit()
+
+
 class _TranslatedHelp:
+    def get_help_option(self, ctx: Any) -> Any:
+        option = cast(Any, super()).get_help_option(ctx)
+        option.callback = _print_help
+        return option
+
     def get_help(self: Any, ctx: Any) -> str:
         formatter = ctx.make_formatter()
         if language() != ENGLISH:
