@@ -594,6 +594,14 @@ def test_url_works_with_redis_cli(deployment: Standalone, user: str) -> None:
         assert result.stdout.strip() == "PONG", result.stdout + result.stderr
 
 
+def test_cli_ends_with_141_when_its_reader_ends(deployment: Standalone) -> None:
+    deployment.apply()
+    argv = deployment.argv("cli", "eval", "return string.rep('x', 1000000)", "0")
+    pipeline = ["bash", "-o", "pipefail", "-c", '"$@" | true', "-", *argv]
+    result = subprocess.run(pipeline, cwd=deployment.folder, env=deployment.variables(), timeout=120)
+    assert result.returncode == 141
+
+
 def test_invalid_password_sources_are_reported_without_their_output(deployment: Standalone) -> None:
     deployment.configure("passwords: {app: {env: REDKEEP_TEST_NOT_SET}}")
     deployment("apply", "--yes").error(

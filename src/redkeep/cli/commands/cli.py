@@ -43,8 +43,9 @@ def cli(
     from redkeep.usecases.cli import cli as use_case
 
     login = "app" if account else user
-    return run(
+    status = run(
         lambda approve, emit: use_case(
             spec, file, words or [], approve=approve, emit=emit, user=login, account=account, raw=raw
         )
     )
+    return 128 - status if status < 0 else status  # as a shell reports a client that a signal has ended
