@@ -22,6 +22,7 @@ from tests.live.deployments import one_sentinel, replicated
 from tests.live.fleets import fleet
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.site import Site
+from tests.rescue.redisruns import valkey
 
 pytestmark = pytest.mark.live
 
@@ -339,3 +340,15 @@ def test_backups_keep_summaries_that_show_the_growth(engine: Binary, tmp_path: P
         run("backup", "verify", first).ok()
     finally:
         site.destroy()
+
+
+def test_memory_of_expired_keys_is_not_blamed_on_subscriptions(tmp_path: Path) -> None:
+    with running(valkey(), tmp_path / "server", "enable-debug-command local\n") as server:
+        client = server.client()
+        client.execute_command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        client.set("stays", "x")
+        for i in range(200):
+            client.set(f"gone:{i}", "x" * 20_000, px=1)
+        text = Redkeep(tmp_path)("keys", f"127.0.0.1:{server.port}", "--all").ok().stdout
+    assert "200 keys that have expired or were just deleted" in text
+    assert "subscriptions" not in text

@@ -134,9 +134,17 @@ def process_parts(process: ProcessMemory, use: MemoryUse) -> list[tuple[str, int
     elsewhere = process.keys - use.bytes if not use.keys or (use.exact and use.complete and use.bytes) else 0
     if use.keys and elsewhere < max(1 << 20, use.bytes):
         elsewhere = 0  # the two ways of counting differ a little
+    rest = tr("in no key, such as subscriptions")
+    # INFO counts expired keys until the server removes them, but SCAN leaves them out.
+    if (gone := sum(use.databases.values()) - use.keys) > use.keys:
+        rest = trn(
+            "{count:,} key that has expired or was just deleted",
+            "{count:,} keys that have expired or were just deleted",
+            gone,
+        )
     parts = {
         tr_in("memory", "keys"): process.keys - elsewhere,
-        **({tr("in no key, such as subscriptions"): elsewhere} if elsewhere else {}),
+        **({rest: elsewhere} if elsewhere else {}),
         tr("buffers of clients"): process.clients,
         tr("scripts and functions"): process.scripts,
         tr("replication"): process.replication,
