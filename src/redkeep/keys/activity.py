@@ -8,8 +8,11 @@ from redkeep.wire import replies
 
 
 async def write_commands(target: Primaries, without: tuple[str, ...] = ("flushall", "function|flush")) -> int:
-    """Returns how many write commands the primaries have run. ``without`` are Redkeep's own."""
-    writes = commands_in("@write") - set(without)
+    """Returns how many write commands the primaries have run. ``without`` are Redkeep's own.
+
+    SETRANGE never counts, because it is the test write of ``status`` and ``watch``.
+    """
+    writes = commands_in("@write") - {"setrange", *without}
     total = 0
     for node in target.nodes:
         for name, counters in replies.info(await node.client.call("INFO", "commandstats")).items():
