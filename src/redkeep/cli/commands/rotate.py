@@ -92,7 +92,7 @@ def _text(result: RotateResult, *, default_on: bool) -> str:
     if result.waiting:
         lines.append(tr("Now give all applications:"))
         if "app" in result.waiting and default_on:
-            lines.append(tr("  - the new password: {url}", url=Run("url", "--reveal")))
+            lines.append(tr("  - the new password of {name}: {url}", name="app", url=Run("url", "--reveal")))
         lines += [
             tr(
                 "  - the new password of {name}: {url}",
