@@ -139,6 +139,13 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
     assert pair.links() == link_states
 
 
+def test_plan_has_work_between_two_phases_of_a_rotation(pair: Site) -> None:
+    assert killed_after(pair.run, ("rotate", "watch", "--yes"), 2, action="set-users")
+    text = pair.run("plan").ok().text
+    assert "nothing to do" not in text
+    assert "To do it: redkeep apply" in text
+
+
 def test_request_after_an_interrupted_rotation_is_not_dropped(pair: Site) -> None:
     before = {role: pair.secrets["passwords"][role] for role in ("gate", "watch")}
     assert killed_after(pair.run, ("rotate", "gate", "--yes"), 1) is not None

@@ -119,6 +119,10 @@ class PlanReport(Value):
     accounts: tuple[str, ...] = ()
     #: the differences from the file that was applied last
     changes: tuple[KeyChange, ...] = ()
+    #: whether a rotation has further phases, whose steps are not in ``plan`` yet
+    rotating: bool = False
+    #: whether a restore must end before ``apply``
+    restoring: bool = False
 
     @property
     def is_new(self) -> bool:
@@ -215,6 +219,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
     scheduled = spec.backup and spec.backup.every
     roles = _roles_after_plan(state, steps) or None
     migration = stored_migration(deployment)
+    restore, _ = restore_status(deployment.unfinished, observed)
     return PlanReport(
         spec=spec,
         plan=steps,
@@ -235,7 +240,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
                 if deployment.unconfirmed_hosts - deployment.lost_hosts
                 else primary_hints(desired, observed, switchovers)
             ),
-            *filter(None, restore_status(deployment.unfinished, observed)[:1]),
+            *filter(None, [restore]),
             *([status_of(facts_in(state, migration, OldView()), running=False).line] if migration else []),
             *unfinished_lines(deployment.unfinished, observed),
             *filter(None, [backup_setup_problem(desired, observed) if scheduled and not steps else ""]),
@@ -246,6 +251,8 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
         engine=deployment.engine_option,
         accounts=account_lines(spec, deployment.expected_engine),
         changes=file_changes(deployment),
+        rotating=deployment.rotating,
+        restoring=bool(restore),
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),

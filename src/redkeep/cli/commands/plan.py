@@ -59,7 +59,7 @@ def plan_text(
     """
     steps = list(planned.plan)
     is_new = planned.is_new
-    has_work = bool(steps or planned.hosts_with_old_servers)
+    has_work = bool(steps or planned.hosts_with_old_servers or planned.rotating)
     is_takeover = any(s.action == "take-over" for s in steps)
     heading = f"{planned.spec.name}: {planned.spec.mode}"
     if not steps and any(f.rule == "plan-silent" for f in planned.problems):
@@ -137,7 +137,7 @@ def plan_text(
     if not everything and not before_question and not planned.blocked:
         parts.append(
             tr("\nEvery detail: {plan}", plan=Run("plan", "--all"))
-            + (tr(". To do it: {apply}", apply=Run("apply")) if has_work else "")
+            + (tr(". To do it: {apply}", apply=Run("apply")) if has_work and not planned.restoring else "")
         )
     return joined("\n", parts)
 
