@@ -49,7 +49,6 @@ NAMES = {
     "ransom note",
     "payment key",
     "not started",
-    "no restore is half done",
 }
 #: File -> what it still looks for. Add nothing here.
 REMAINING = {

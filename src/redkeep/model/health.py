@@ -20,6 +20,7 @@ HealthState = Literal["ok", "migrating", "degraded", "down"]
 
 NODES_ANSWER = tr("every node answers")
 NOT_REPLACED = tr("the primary has not been replaced")
+NO_HALF_RESTORE = tr("no restore is half done")
 MIGRATION_IN_ORDER = tr("the migration is in order")
 PROXIES_WORK, PROXIES_CURRENT = "every proxy leads to the primary", "every proxy is up to date"
 

@@ -17,7 +17,7 @@ from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.checkup import BackupTimes, MigrationStatus
-from redkeep.model.health import MIGRATION_IN_ORDER, Condition, Health
+from redkeep.model.health import MIGRATION_IN_ORDER, NO_HALF_RESTORE, Condition, Health
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.observe.healthprobes import logged_in_sentinels, try_write
@@ -241,7 +241,7 @@ def _change_conditions(
     """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
     _, holder = lock_holder(state.observed)
     problem, command = restore_status(deployment.unfinished, state.observed)
-    yield Condition.unless(problem, "deployment", tr("no restore is half done"), command=command)
+    yield Condition.unless(problem, "deployment", NO_HALF_RESTORE, command=command)
     users = (line for view in state.observed.views.values() if view.role == "primary" for line in view.acl)
     if problem and not holder and any(CLOSED in line or CLOSED_MARK in line for line in users):
         # The test write is the admin's, and succeeds. The text above explains this answer.
@@ -275,13 +275,11 @@ def _change_conditions(
 
 
 def pending_steps(state: State, actions: Collection[str] | None = None) -> str:
-    """Returns a text such as "3 steps" for what ``apply`` would run. Counts only ``actions``, if they are given."""
+    """Returns a text such as "3 steps" for what ``apply`` would run. Empty if no step has one of the given ``actions``."""
     try:
-        steps = [
-            s for s in steps_left(state.desired, state.observed) if actions is None or s.action in actions
-        ]
+        steps = steps_left(state.desired, state.observed)
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
         return tr("the deployment file must be corrected first")
-    if not steps:
+    if not any(actions is None or step.action in actions for step in steps):
         return ""
     return trn("{count} step", "{count} steps", len(steps))

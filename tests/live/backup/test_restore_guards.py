@@ -9,6 +9,7 @@ import signal
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 import redis
@@ -183,6 +184,16 @@ def test_busy_applications_are_reported_and_never_see_a_part_of_the_keys(site, s
     assert server.acl_list() == users
 
 
+def test_test_writes_are_not_taken_for_an_application(site, server):
+    fill(server, "cart", 5)
+    backup = back_up(site)
+    with ThreadPoolExecutor() as pool:
+        restore = pool.submit(site.run, "restore", backup, "--yes")
+        while wait([restore], 0.05).not_done:
+            server.setrange("redkeep:probe", 0, "")  # as watch and status do
+    assert "writing" not in restore.result().ok().text
+
+
 @pytest.mark.long
 def test_a_continued_restore_saves_what_was_written_meanwhile(site, server):
     fill(server, "cart", 60_000)
@@ -200,6 +211,12 @@ def test_a_continued_restore_saves_what_was_written_meanwhile(site, server):
     server.set("meanwhile", "v")
     until(lambda: "interrupted" in site.run("status").stdout)
     assert site.run("status", "--json").json["state"] == "down"
+    findings = site.run("check", "--json").json["findings"]
+    shown = [
+        f for f in findings if f["rule"] in ("deployment-degraded", "refused-command") and not f["cause"]
+    ]
+    assert [" restore " in f["fix"] for f in shown] == [True], shown
+    assert "To do it" not in site.run("plan").ok().stdout
     time.sleep(1)
     result = site.run("restore", backup, "--yes", "--json").ok().json
     assert site.client().dbsize() == 60_000

@@ -112,6 +112,15 @@ _GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
 _SEVERITIES = ("error", "warning", "info")
 
 
+def _may_follow_from_restore(finding: Finding) -> bool:
+    """A restore changes users and settings on purpose. Repairing them would let applications see a part of the keys."""
+    if finding.rule == "deployment-degraded":
+        return finding.severity == "warning" and bool(finding.about)  # the steps of apply, with all nodes up
+    if finding.rule == "application-errors":
+        return finding.evidence.startswith(("NOPERM", "WRONGPASS"))
+    return finding.rule in ("refused-command", "config-drift")
+
+
 def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     """Returns the findings, with ``cause`` set on those that result from another finding."""
     name_by_address = {str(node.address): node.name for node in checkup.nodes}
@@ -137,9 +146,12 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     ]
     outage = next((f for rule in ("start-failed", "host-down") for f in findings if f.rule == rule), None)
     outage = outage or next((f for f in findings if f.evidence.startswith("BUSY")), None)
+    restore = next((f for f in findings if (f.rule, f.code) == ("deployment-degraded", "NOPERM")), None)
 
     def cause_of(finding: Finding) -> Finding | None:
         """The report shows only causes in full, so a cause must be as severe as its effect."""
+        if restore and _may_follow_from_restore(finding):
+            return restore
         about = nodes(finding)
         for cause, effects, cause_nodes in causes:
             severe_enough = _SEVERITIES.index(cause.severity) <= _SEVERITIES.index(finding.severity)

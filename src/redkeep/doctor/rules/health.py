@@ -9,7 +9,7 @@ from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding
-from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK, Topic
+from redkeep.model.health import NO_HALF_RESTORE, PROXIES_CURRENT, PROXIES_WORK, Topic
 from redkeep.planning.health.behind import NO_OLD_ACCESS
 from redkeep.planning.health.nodes import for_the_fix
 
@@ -68,10 +68,7 @@ def unexplained(
         if problem.name in (PROXIES_WORK, PROXIES_CURRENT):
             continue  # endpoint.py reports these
         rules = _RULES.get(problem.topic) or _RULES_BY_CONDITION.get(problem.name, set())
-        serious = problem.topic in ("writes", "failover") or problem.name in (
-            "no restore is half done",
-            NO_OLD_ACCESS,
-        )
+        serious = problem.topic in ("writes", "failover") or problem.name in (NO_HALF_RESTORE, NO_OLD_ACCESS)
         enough = ("error",) if serious else ("error", "warning")
         explaining = shown if problem.topic == "writes" else findings
         if any(f.rule in rules and f.severity in enough for f in explaining):
@@ -88,4 +85,5 @@ def unexplained(
             fix,
             why=_WHY[problem.topic],
             severity="error" if serious else "warning",
+            code="NOPERM" if problem.name == NO_HALF_RESTORE else "",
         )
