@@ -37,7 +37,8 @@ _STAYING = dict.fromkeys(("hosts", "sentinels"), r"\w+ (/etc/systemd/|active|ena
 }
 #: A command is killed when writes have stopped for this multiple of the allowed pause, or a server for twice that.
 _OUTAGE_FACTOR = 4
-_HANG_S = 240
+#: On two busy cores, a batch that installs programs and restarts every server works for more than four minutes.
+_HANG_S = 900
 
 
 @dataclass(frozen=True)
