@@ -25,16 +25,14 @@ def verdicts(
     suspects = [edit for edit in edits if edit.is_named_in(verdict.detail)]
     if not 0 < len(suspects) < len(edits):
         suspects = list(edits[: len(edits) // 2])
-    explained = verdict.outcome in ALLOWED
     others = [edit for edit in edits if edit not in suspects]
-    for part in (suspects, others):
-        for smaller, found in verdicts(part, attempt):
-            explained |= found.outcome not in ALLOWED
-            yield smaller, found
-    if not explained:
+    # Nothing is yielded yet: after an interruption, the results of the parts would hide the fault of the whole.
+    results = [*verdicts(suspects, attempt), *verdicts(others, attempt)]
+    if verdict.outcome not in ALLOWED and all(found.outcome in ALLOWED for _, found in results):
         suspects = _shrink(suspects, lambda part: attempt(part + others).outcome == verdict.outcome)
         others = _shrink(others, lambda part: attempt(suspects + part).outcome == verdict.outcome)
-        yield suspects + others, verdict
+        results.append((suspects + others, verdict))
+    yield from results
 
 
 def _shrink(edits: list[Edit], fails: Callable[[list[Edit]], bool]) -> list[Edit]:

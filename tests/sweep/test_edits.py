@@ -97,3 +97,16 @@ def test_search_drops_refused_settings_at_once() -> None:
 def test_sweep_imports_nothing_of_the_product() -> None:
     code = "import sys, tests.sweep.__main__; print('redkeep' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True) == "False\n"
+
+
+def test_an_interrupted_search_does_not_record_a_failing_batch_as_done() -> None:
+    outcomes, recorded = ["data", DONE, DONE], []
+
+    def attempt(edits):
+        if not outcomes:
+            raise KeyboardInterrupt
+        return Verdict(outcomes.pop(0))
+
+    with pytest.raises(KeyboardInterrupt):
+        recorded.extend(verdicts(EIGHT, attempt))
+    assert recorded == []
