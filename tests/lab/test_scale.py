@@ -113,3 +113,31 @@ def test_sentinels_and_servers_announce_the_new_address_of_their_host(
     # Just after its start, a primary follows any other address that the Sentinels report, but not its own new one.
     assert "198.51.100.92:6379 was elected" not in site.lab.exec(host, "journalctl --no-pager").stdout
     assert_unchanged(site)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("clients", ["public", "private"])
+def test_an_address_that_no_host_reaches_is_not_announced(
+    fresh_lab: LabFactory, tmp_path: Path, clients: str
+) -> None:
+    """With ``private``, all addresses change, so they can be tested only after the firewalls have changed."""
+    site = Site.at(fresh_lab(HOSTS[:2]), tmp_path)
+    text = "mode: standalone\nreplicas: 1\ntls: false\naccept_risk: true\n"
+    text += "allow_from: [198.51.100.200]\n"
+    site.write(f"{text}clients: {clients}\n")
+    site.apply()
+    site.write(f"{text}clients: public\n")
+    right = site.run.file.read_text()
+    site.run.write(right.replace("public: 198.51.100.11", "public: 198.51.100.99"))
+    site.lab.exec(
+        "a12",
+        "nft 'table inet typo { chain out { type filter hook output priority 0; ip daddr 198.51.100.99 drop; }; }'",
+    )
+    if clients == "public":
+        assert site.run("plan").status == 1
+    refused = site.run("apply", "--yes", "--applications-ready")
+    assert "198.51.100.99" not in site.run("cli", "a11", "CONFIG", "GET", "replica-announce-ip").ok().stdout
+    assert "cannot reach 198.51.100.99" in refused.stderr
+    site.run.write(right)
+    assert site.apply("--applications-ready")["verified"]["ok"]
+    assert_unchanged(site)

@@ -14,16 +14,15 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
-from redkeep.observe.reachability import probe
 from redkeep.planning.datadisk import data_disk_findings
-from redkeep.planning.hostfirewall import FirewallChanges, ban_findings, firewall_changes
+from redkeep.planning.hostfirewall import ban_findings
 from redkeep.planning.placing.preflight import memory_findings, preflight
-from redkeep.planning.placing.probes import HERE, Probe, wanted_probes
 from redkeep.planning.provision import is_started
 from redkeep.run.deployment import Deployment, State
 from redkeep.usecases.endpoint import proxy_findings
 from redkeep.usecases.engine import engine_findings, with_chosen_engine
 from redkeep.usecases.neededtools import tool_findings
+from redkeep.usecases.networkpaths import new_address_findings, probe_paths
 from redkeep.usecases.olderfile import is_edited
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
@@ -90,7 +89,7 @@ async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]
 
 
 async def _host_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
-    """If the plan starts no new process, checks only memory."""
+    """If the plan starts no new process, checks only memory and new addresses."""
     hosts, facts = state.desired.hosts, state.observed.facts
     already_running = {
         n.name for n in state.desired.nodes if n.host in facts and is_started(n, hosts[n.host], facts[n.host])
@@ -102,19 +101,8 @@ async def _host_findings(deployment: Deployment, state: State, plan: Plan) -> li
     gets_ports = any(s.action == "enable-cluster" or s.args.get("stage") == "both" for s in plan)
     if not (starting or gets_ports):
         memory = memory_findings(deployment.spec, deployment.placement, state.observed.hosts, resized)
-        return [*of_engine, *memory, *disks]
-    # A probe tests whether one host can connect to a port of another host.
-    changes = {name: firewall_changes(state.desired, state.observed, name) for name in hosts}
-    wanted = tuple(
-        w
-        for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
-        # A host that was removed and has come back still has its old firewall, which ``apply`` removes.
-        if w.target not in deployment.returned_hosts
-        and deployment.left_out.isdisjoint((w.source, w.target))
-        and not _blocked_by_own_firewall(state, plan, w.source, w.target, w.purpose)
-        and not _awaits_opening(state, w, changes[w.target])
-    )
-    probes = await probe(deployment.fleet.hosts, wanted)
+        return [*of_engine, *await new_address_findings(deployment, state, plan), *memory, *disks]
+    probes = await probe_paths(deployment, state, plan, hosts)
     # These nodes answer, although their units are not started.
     by_hand = starting & state.observed.views.keys()
     not_running = starting - by_hand
@@ -168,28 +156,6 @@ def _started_by_hand(node: str) -> Finding:
             "stop it, then run {apply} again: {cli}", apply=Run("apply"), cli=Run("cli", node, "SHUTDOWN")
         ),
     )
-
-
-def _blocked_by_own_firewall(state: State, plan: Plan, source: str, target: str, purpose: str) -> bool:
-    """Whether Redkeep's firewall on ``target`` blocks the new host ``source`` until the plan updates its rules."""
-    facts, host = state.observed.facts.get(target), state.desired.hosts[target]
-    source_facts = state.observed.facts.get(source)
-    return (
-        facts is not None
-        and source_facts is not None
-        and not source_facts.identity  # Redkeep has not set up this host yet
-        and facts.services.get(host.layout.firewall_unit) == "active"
-        and any(s.host == target and s.action == "prepare-host" for s in plan)
-        and (purpose == "bus" or bool(state.desired.spec.allow_from))
-    )
-
-
-def _awaits_opening(state: State, wanted: Probe, changes: list[FirewallChanges]) -> bool:
-    """Whether the plan opens this port in the target's own firewall. ``require_open_paths`` tests it afterwards."""
-    if wanted.source == HERE:
-        return any(wanted.port in rule.ports for c in changes for rule in c.to_open)
-    sources = state.addresses.source_addresses(wanted.source, wanted.target)
-    return any(c.opens(source, wanted.port) for c in changes for source in sources)
 
 
 async def require_open_paths(deployment: Deployment, state: State, plan: Plan) -> None:

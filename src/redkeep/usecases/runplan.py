@@ -34,7 +34,8 @@ from redkeep.usecases.endpoint import (
 )
 from redkeep.usecases.engine import mixed_versions_risk
 from redkeep.usecases.hungnodes import hung_nodes
-from redkeep.usecases.preflight import require_open_paths
+from redkeep.usecases.networkpaths import new_address_findings
+from redkeep.usecases.preflight import raise_for_errors, require_open_paths
 from redkeep.usecases.risks import confirm_risk
 from redkeep.usecases.withouthosts import missed_now, still_behind
 
@@ -255,6 +256,8 @@ async def _converge(
             overflows = [o for o in memory_overflows(state.desired, state.observed) if o.node in returned]
             check_keys_fit(overflows, where=str(deployment.file), instead=tr("undo the edit"))
             await confirm_risk(approve, deployment.spec, "eviction", eviction_risk(overflows))
+        if last_stage == "host":  # Redkeep's firewalls admit new addresses only now
+            raise_for_errors(await new_address_findings(deployment, state, plan))
         if last_stage == "open":
             await require_open_paths(deployment, state, plan)
         if command == "apply" and any(step.stage == "restart" for step in plan):
