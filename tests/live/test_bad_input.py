@@ -272,6 +272,8 @@ def test_two_primaries_with_data_block_plan_and_apply(deployment: Standalone) ->
         deployment(command).error(
             4, "more than one server is a primary", f"local:{deployment.port}", "REPLICAOF"
         )
+        assert "refused for now: more than one server is a primary" in deployment("status").text
+        assert "`replicas: 1`" not in deployment("check").text
     status = deployment("status", "--json").ok().json
     assert status["state"] == "degraded"
     assert [n["role"] for n in status["nodes"]] == ["primary", "primary"]

@@ -342,7 +342,7 @@ def primaries_of(state: State) -> list[DesiredNode]:
         raise RefusedError(
             tr("two servers are primaries, but only one of them can have the current data"),
             where=", ".join(node.name for node, _ in primaries),
-            next=tr("{apply} makes one of them a replica", apply=Run("apply")),
+            next=tr("to see how one of them becomes a replica: {plan}", plan=Run("plan")),
         )
     return [node for node, _ in primaries]
 

@@ -278,8 +278,8 @@ def pending_steps(state: State, actions: Collection[str] | None = None) -> str:
     """Returns a text such as "3 steps" for what ``apply`` would run. Empty if no step has one of the given ``actions``."""
     try:
         steps = steps_left(state.desired, state.observed)
-    except RedkeepError:  # the deployment file is refused; redkeep plan shows why
-        return tr("the deployment file must be corrected first")
+    except RedkeepError as error:
+        return tr("refused for now: {reason}", reason=error.what)
     if not any(actions is None or step.action in actions for step in steps):
         return ""
     return trn("{count} step", "{count} steps", len(steps))

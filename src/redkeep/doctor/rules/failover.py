@@ -189,6 +189,8 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _add_replica_fix(checkup: Checkup, primary: Node) -> Fix:
+    if checkup.spec is not None and checkup.spec.replicas:
+        return tr("this shows what to do:"), Run("plan")
     if checkup.spec is not None:
         return tr(
             "write `replicas: 1` (or more) into the deployment file, then run {apply}", apply=Run("apply")
