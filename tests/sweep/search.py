@@ -26,9 +26,13 @@ def verdicts(
     if not 0 < len(suspects) < len(edits):
         suspects = list(edits[: len(edits) // 2])
     others = [edit for edit in edits if edit not in suspects]
+    if verdict.outcome in ALLOWED:
+        yield from verdicts(suspects, attempt)
+        yield from verdicts(others, attempt)
+        return
     # Nothing is yielded yet: after an interruption, the results of the parts would hide the fault of the whole.
     results = [*verdicts(suspects, attempt), *verdicts(others, attempt)]
-    if verdict.outcome not in ALLOWED and all(found.outcome in ALLOWED for _, found in results):
+    if all(found.outcome in ALLOWED for _, found in results):
         suspects = _shrink(suspects, lambda part: attempt(part + others).outcome == verdict.outcome)
         others = _shrink(others, lambda part: attempt(suspects + part).outcome == verdict.outcome)
         results.append((suspects + others, verdict))
