@@ -7,6 +7,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -159,6 +160,30 @@ def test_switchover_loses_no_write(deployment: Deployment) -> None:
         # Clients ask the first Sentinel, and the Sentinel that runs a failover is the last to report the result.
         requests = deployment.failover_requests()
         assert (requests[0], sum(requests)) == (0, 2)
+
+
+def test_former_address_does_not_make_the_new_primary_its_own_replica(tmp_path: Path) -> None:
+    with closing(Deployment(tmp_path, "sentinel", "redis")) as deployment:
+        name = deployment.nodes("replica")[0]["name"]
+        replica = deployment.admin(name)
+        sentinels = [deployment.admin(node["name"]) for node in deployment.nodes("sentinel")]
+
+        def announce(address: str) -> None:
+            replica.config_set("replica-announce-ip", address)
+            replica.client_kill_filter(_type="master")
+
+        def list_it() -> list[bool]:
+            lists = [sentinel.sentinel_slaves(deployment.name) for sentinel in sentinels]
+            return [any(e["ip"] == "127.0.0.9" and e["runid"] for e in entries) for entries in lists]
+
+        replica.config_set("bind", "127.0.0.1 127.0.0.9")
+        announce("127.0.0.9")
+        until(lambda: all(list_it()), seconds=30)
+        announce("127.0.0.1")
+        until(lambda: replica.info()["master_link_status"] == "up")
+        deployment.run("switchover", "--to", name, *YES).ok()
+        assert deployment.primary() == name
+        assert not any(list_it())
 
 
 def skip_valkey_sentinel(deployment: Deployment) -> None:

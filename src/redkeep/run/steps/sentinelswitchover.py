@@ -30,11 +30,12 @@ from functools import partial
 from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.topology import Address
+from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.blockedreaders import closing_commands
 from redkeep.run.context import Context, reports_primary, role_of
+from redkeep.run.steps.formeraddresses import forget_former_addresses
 from redkeep.run.steps.replicapriority import prefer_replica
 from redkeep.run.waiting import wait_for
 from redkeep.tasks import in_background, raise_first_error
@@ -74,9 +75,13 @@ ANNOUNCE_LIMIT = 2.0
 POLL = 0.001
 
 
-async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+async def sentinel_switchover(
+    context: Context, observed: Observed, old: DesiredNode, new: DesiredNode
+) -> None:
     """Raises ``RefusedError`` for a failure before any change, and ``EngineError`` for a failure after a change."""
-    leader = await _choose_sentinel(context, old)
+    leader = await _choose_sentinel(context, old)  # also waits for a failover, which a reset would cut short
+    if await forget_former_addresses(context, observed, old):
+        leader = await _choose_sentinel(context, old)
     begun = time.monotonic()
     await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
     rewrite_seconds = time.monotonic() - begun

@@ -65,7 +65,7 @@ async def switch_over(context: Context, step: Step) -> None:
             await _wait_until_voters_can_vote(context, old)
             await cluster_failover(context, old, new)
         elif context.desired.sentinels:
-            await sentinel_switchover(context, old, new)
+            await sentinel_switchover(context, observed, old, new)
         else:
             await _failover_to(context, old, new)
             if any(isinstance(view, Unreachable) for view in views.values()):
