@@ -87,12 +87,14 @@ class Judge:
     def attempt(self, edits: Sequence[Edit]) -> Verdict:
         self._deploy()
         self._log(f"== {' '.join(map(str, edits))}")
-        staying = [_STAYING.get(edit.key, "") for edit in edits]
-        self._may_stay, self._stayed = "|".join(staying) if all(staying) else "", set()
+        # This excuses no other edit: ``search.py`` splits each batch whose outcome is not ``DONE``.
+        self._may_stay, self._stayed = "|".join(_STAYING[e.key] for e in edits if e.key in _STAYING), set()
         try:
             verdict = self._there_and_back(edits)
             if self._stayed:
-                verdict = Verdict(NODES_STAY, ", ".join(sorted(self._stayed)))
+                causes = [edit.key for edit in edits if edit.key in _STAYING]
+                certain = frozenset(causes if len(causes) == 1 else ())
+                verdict = Verdict(NODES_STAY, ", ".join(sorted(self._stayed)), certain)
                 self._remove()
         except Fault as fault:
             verdict = Verdict(fault.rule, str(fault), fault.keys)
