@@ -350,5 +350,10 @@ def test_memory_of_expired_keys_is_not_blamed_on_subscriptions(tmp_path: Path) -
         for i in range(200):
             client.set(f"gone:{i}", "x" * 20_000, px=1)
         text = Redkeep(tmp_path)("keys", f"127.0.0.1:{server.port}", "--all").ok().stdout
+        for i in range(1000):
+            client.set(f"gone:{i}", "x" * 20_000, px=1)
+        client.config_set("maxmemory", int(client.info()["used_memory"] * 1.03))
+        checked = Redkeep(tmp_path)("check", f"127.0.0.1:{server.port}", "--json").stdout
+    assert "are in keys that have expired" in checked
     assert "200 keys that have expired or were just deleted" in text
     assert "subscriptions" not in text

@@ -135,12 +135,11 @@ def process_parts(process: ProcessMemory, use: MemoryUse) -> list[tuple[str, int
     if use.keys and elsewhere < max(1 << 20, use.bytes):
         elsewhere = 0  # the two ways of counting differ a little
     rest = tr("in no key, such as subscriptions")
-    # INFO counts expired keys until the server removes them, but SCAN leaves them out.
-    if use.exact and use.complete and (gone := sum(use.databases.values()) - use.keys) > use.keys:
+    if use.vanished:
         rest = trn(
             "{count:,} key that has expired or was just deleted",
             "{count:,} keys that have expired or were just deleted",
-            gone,
+            use.vanished,
         )
     parts = {
         tr_in("memory", "keys"): process.keys - elsewhere,

@@ -104,6 +104,12 @@ class MemoryUse(Value):
     #: only ``redkeep check`` reads these
     trends: tuple[KeyTrend, ...] = ()
 
+    @property
+    def vanished(self) -> int:
+        """Keys that INFO counted but SCAN left out, such as expired ones. 0 unless they are the majority."""
+        gone = sum(self.databases.values()) - self.keys
+        return gone if self.exact and self.complete and gone > self.keys else 0
+
     def as_json(self) -> dict[str, Any]:
         return {
             **self.as_dict("keys", "bytes", "exact", "complete", "measured", "unexplained", "process"),

@@ -138,11 +138,12 @@ def _is_mostly_outside_keys(node: Node) -> bool:
 
 
 def _outside_keys_text(node: Node) -> str:
-    return (
-        tr(". {size} are in no key", size=human(_bytes_outside_keys(node)))
-        if _is_mostly_outside_keys(node)
-        else ""
-    )
+    if not _is_mostly_outside_keys(node):
+        return ""
+    size = human(_bytes_outside_keys(node))
+    if node.details.memory and node.details.memory.vanished:
+        return tr(". {size} are in keys that have expired or were just deleted", size=size)
+    return tr(". {size} are in no key", size=size)
 
 
 def subscriptions_text(node: Node) -> str:
