@@ -32,7 +32,7 @@ DONE, REFUSED_UNCHANGED, TAKEN_BACK, ONE_WAY, NODES_STAY = ALLOWED = (
     "nodes-stay",
 )
 #: Key -> the facts that its edit may leave different, because running nodes keep their hosts, ports and addresses.
-_STAYING = dict.fromkeys(("hosts", "sentinels"), r"\w+ (/etc/systemd/|active|enabled|firewall)") | {
+_STAYING = dict.fromkeys(("hosts", "sentinels"), r"\w+ (/etc/systemd/|active|enabled|firewall|proxy)") | {
     "hosts.0.network": r"settings\.bind"
 }
 #: A command is killed when writes have stopped for this multiple of the allowed pause, or a server for twice that.

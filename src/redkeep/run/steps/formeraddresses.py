@@ -9,7 +9,7 @@ from __future__ import annotations
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.topology import Observed, SentinelEntry
+from redkeep.model.topology import NodeView, Observed, SentinelEntry, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
 from redkeep.run.waiting import wait_for
@@ -23,12 +23,19 @@ async def forget_former_addresses(context: Context, observed: Observed, primary:
     desired, changed = context.desired, False
     servers = {view.run_id for _, view in desired.answering_servers(observed)}
     linked = {line.address for line in observed.views[primary.name].replicas}
-    for name, entry in desired.sentinel_entries(observed.nodes).items():
+    for node in desired.all_nodes:  # a Sentinel that is being removed still acts on its list
+        if not (entry := _entry(context, observed.views.get(node.name))):
+            continue
         listed = {peer.address for peer in entry.replica_details if peer.run_id in servers}
         if any(desired.at(address) is None for address in listed - linked):
-            await _reset(context, desired.node(name), len(linked), _live_sentinels(entry))
+            await _reset(context, node, len(linked), _live_sentinels(entry))
             changed = True
     return changed
+
+
+def _entry(context: Context, view: NodeView | Unreachable | None) -> SentinelEntry | None:
+    entries = view.monitored if isinstance(view, NodeView) else ()
+    return next((entry for entry in entries if entry.name == context.spec.name), None)
 
 
 def _live_sentinels(entry: SentinelEntry) -> int:
@@ -39,7 +46,7 @@ async def _reset(context: Context, node: DesiredNode, replicas: int, sentinels: 
     await context.fleet.call(node, "SENTINEL", "RESET", context.spec.name)
 
     async def found() -> bool:
-        entry = context.desired.sentinel_entries(await context.fleet.views([node])).get(node.name)
+        entry = _entry(context, await context.fleet.view(node))
         return entry is not None and len(entry.replicas) >= replicas and _live_sentinels(entry) >= sentinels
 
     if not await wait_for(
