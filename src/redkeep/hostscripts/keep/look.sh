@@ -21,15 +21,11 @@ look() {
 }
 
 # read_info: sets INFO, and fails with an empty INFO unless the server answers and has loaded its data. Sets REFUSED if
-# the server is known to be stopped. With --cheap it starts no client without TLS, but a frozen server can block it.
+# the server is known to be stopped.
 read_info() {
     REFUSED=
-    if ! own_server_listens; then
-        INFO="Connection refused"
-    elif [ -z "${1-}" ] || [ -n "$TLS_CA" ]; then
+    if own_server_listens; then
         INFO=$(query "127.0.0.1,$PORT" INFO)
-    elif raw_query 127.0.0.1 "$PORT" INFO 2>/dev/null; then
-        INFO=$REPLY
     else
         INFO="Connection refused"
     fi
@@ -105,7 +101,7 @@ follow_start() {
     local name state last='' pause
     trap '' PIPE # a closed connection must not end this script
     while [ -e gate.boot ]; do
-        if read_info --cheap; then
+        if read_info; then
             state=
             for name in role master_link_status master_replid; do
                 read_field $name "$INFO"

@@ -19,6 +19,9 @@ append_request() {
     done
 }
 
+# read_reply DESCRIPTOR: sets REPLY. With a time limit, bash makes several system calls for each byte.
+read_reply() { IFS= read -r -d '' -t "${QUERY_SECONDS-60}" -u "$1" REPLY; }
+
 # raw_query HOST PORT COMMAND...: sets REPLY to the raw reply, without starting a process. Connecting blocks until the
 # kernel gives up, so the caller needs its own timeout. An invalid request is sent last to make the server disconnect,
 # because a Valkey Sentinel has no QUIT.
@@ -30,7 +33,7 @@ raw_query() {
     [ -z "$GATE_PASSWORD" ] || append_request AUTH ${GATE_USER:+"$GATE_USER"} "$GATE_PASSWORD"
     append_request "$@"
     printf '%s' "$REQUESTS"$'*x\r\n' >&"$fd"
-    IFS= read -r -d '' -t "${QUERY_SECONDS-60}" -u "$fd" REPLY
+    read_reply "$fd"
     [ $? -le 128 ] || REPLY= # after a timeout: a part of INFO would look like a server without keys
     exec {fd}<&-
     REPLY=${REPLY//$'\r'/}
@@ -41,6 +44,7 @@ raw_query() {
 # separate process under `timeout`, since bash has no connect timeout.
 if [ "${1-}" = --query ]; then
     shift
+    read_reply() { IFS= read -r -N $((2 ** 30)) -u "$1" REPLY; } # reads in blocks
     raw_query "$@" || exit 1
     printf '%s' "$REPLY"
     exit
@@ -62,15 +66,15 @@ read_port() {
 
 # query HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
 query() {
-    local host=${1%,*} port VALUE seconds=$QUERY_SECONDS
+    local host=${1%,*} port VALUE
     read_port "${1##*,}" "${TLS_CA-}" && port=$VALUE
     shift
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD \
             timeout "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
     else
-        GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD QUERY_SECONDS=$seconds \
-            timeout "$seconds" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
+        GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
+            timeout "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
     fi | tr -d '\r'
 }
 
