@@ -12,6 +12,10 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
+#: Run in a namespace, it gives those that are made from there the TCP hash table of a small server (Linux 6.1 and later).
+#: Otherwise they share this machine's large table, which each reader of /proc/net/tcp scans whole.
+SMALL_TCP_TABLES = "sysctl -eqw net.ipv4.tcp_child_ehash_entries=8192"
+
 _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 

@@ -22,7 +22,7 @@ from .facts import (
     Cloud,
     Host,
 )
-from .namespaces import within_lab
+from .namespaces import SMALL_TCP_TABLES, within_lab
 
 _SERVICES = (
     range(6379, 6391),
@@ -63,7 +63,7 @@ class Network:
 ip -n {router} link delete {port} 2>/dev/null
 ip netns delete {host.name} 2>/dev/null
 set -e
-ip netns add {host.name}
+nsenter --net=/run/netns/{router} sh -c '{SMALL_TCP_TABLES}; ip netns add {host.name}'
 ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
 """
         output_of(within_lab(self._keeper, "sh", "-c", script))

@@ -23,7 +23,7 @@ from tests.histories.routing import Access
 from tests.histories.setups import File
 from tests.histories.world import Node
 from tests.lab import why_unavailable
-from tests.lab.namespaces import network
+from tests.lab.namespaces import SMALL_TCP_TABLES, network
 from tests.preloaded import Process
 
 from .bases import WRITER, Base
@@ -138,7 +138,8 @@ class Deployment:
 def _own_loopback() -> Iterator[None]:
     """Moves the thread into an empty network, where no edited port or address can reach another program."""
     with network(Path("/proc/thread-self/ns/net")):
-        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        for command in (SMALL_TCP_TABLES, "ip link set lo up"):
+            if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET):
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+            subprocess.run(command.split(), check=True)
         yield
