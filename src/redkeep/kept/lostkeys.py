@@ -62,6 +62,7 @@ async def lost_keys(
 
     found = [d for d in found if written(d.key) >= (copy.fork_time or 0)]
     certain, superseded = own.since is not None or not found, set()
+    missing = {(d.database, d.key) for d in found if d.what == "missing"}
     for node, indexes in live.by_node([d.key for d in found]) if found else ():
         keys, log = {(found[i].database, found[i].key) for i in indexes}, WriteLog()
         if node.info.get("aof_enabled") == "1":
@@ -72,6 +73,14 @@ async def lost_keys(
             only_live = own.since is not None and digest not in own.hashes
             if time > end + _SKEW_SECONDS or (only_live and time >= written(key[1])):
                 superseded.add(key)
+            elif key in missing and key in own.changed and time >= written(key[1]):
+                # The deletion is the later command if the deployment also has the copy's last write of the key.
+                _, last = own.changed[key]
+                if last != digest and last in log.hashes:
+                    if own.since is not None and own.hashes[last] == 1:
+                        superseded.add(key)
+                    else:
+                        certain = False  # that might be an earlier, equal command
     lost = [d for d in found if d.what != "missing" or (d.database, d.key) not in superseded]
     return LostKeys(lost, certain or not lost, any((d.database, d.key) in superseded for d in lost))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
@@ -24,7 +25,7 @@ class WriteLog:
     #: database and key -> the time and the hash of the last command that has changed it for certain
     changed: dict[tuple[int, bytes], tuple[int, int]] = field(default_factory=dict)
     #: the hashes of all such commands
-    hashes: set[int] = field(default_factory=set)
+    hashes: Counter[int] = field(default_factory=Counter)
 
 
 def read_log(data: DataSet, keys: Collection[tuple[int, bytes]]) -> WriteLog:
@@ -46,7 +47,7 @@ def read_log(data: DataSet, keys: Collection[tuple[int, bytes]]) -> WriteLog:
                 if name in (b"flushall", b"flushdb"):
                     changed = [key for key in keys if name == b"flushall" or key[0] == database]
                 if changed:
-                    log.hashes.add(digest := hash((name, *words)))
+                    log.hashes[digest := hash((name, *words))] += 1
                     log.changed.update(dict.fromkeys(changed, (state.timestamp, digest)))
         complete = complete and (not state.problem or (state.truncated and file is data.files[-1]))
     log.since = data.files[0].modified if complete else None
