@@ -44,8 +44,7 @@ def backup(world: World) -> None:
     how="verify rehearse claim",
 )
 def test_backup(world: World, how: str) -> None:
-    require(world.backups)
-    world.type("backup", how)
+    world.type("backup", how, may_fail=not world.backups)
 
 
 @operation(weight=2, fits=scheduled)
@@ -151,12 +150,12 @@ def restore(world: World, which: str, safety: str) -> None:
         backup(world)
         world.pending = pending
     listed = _listed(world)
-    require(listed)
-    chosen = listed[-1 if which == "oldest" else 0]
+    require(listed or not world.calm)
     options = ["--no-safety-copy"] * (safety == "no")
-    if which == "default":
+    if which == "default" or not listed:
         _restore_all(world, options, None, may_fail=not world.backups)
     else:
+        chosen = listed[-1 if which == "oldest" else 0]
         _restore_all(world, [chosen["id"], *options], _period(world, chosen))
 
 
@@ -193,7 +192,10 @@ def restore_at(world: World) -> None:
 @operation("restore", weight=2, fits=with_backups, into="same prefix file")
 def restore_keys(world: World, into: str) -> None:
     listed = _listed(world)
-    require(listed and not world.on_old_server)
+    require(not world.on_old_server)
+    if not listed:
+        _type_restore(world, "--keys", "one:*", may_fail=True)
+        return
     unique = str(time.time_ns())
     options = {"same": [], "prefix": ["--prefix", f"old{unique}:"], "file": ["--out", f"{unique}.rdb"]}[into]
     needed = {n for n in _certain(world, *_period(world, listed[0])) if write(n).has_own_key}
@@ -241,6 +243,8 @@ def rebuild(world: World, hosts: str, key: str) -> None:
         world.ledger.replace_data((), time.time())
         world.nodes = []
         world.computer.replace()
+        if hosts == "new" and "endpoint" in file:
+            _remove_old_proxy(world)
         if key == "late":
             world.type("apply")
         world.computer.variables["REDKEEP_BACKUP_KEY"] = secret
@@ -294,3 +298,12 @@ def rescue(world: World) -> None:
     )
     if done(world, result):
         must(numbers <= judges.read(world, numbers), result, "keys of the file are missing")
+
+
+def _remove_old_proxy(world: World) -> None:
+    """The application's host has survived. Runs there what the refusal prints."""
+    result = world.computer.run("plan", "--json")
+    error = result.json.get("error", {})
+    if not (command := error.get("next", "").partition("run on that host: ")[2]):
+        raise Violation("dead-end", f"the old proxy is not named: {result}")
+    world.place.shell(error["where"].partition(":")[0], command)

@@ -208,10 +208,9 @@ def full_disk(world: World, host: str) -> None:
 
 @fault(weight=1.5, fits=with_backups, how="full missing")
 def bad_store(world: World, how: str) -> None:
-    require(in_lab(world.setup) or how == "missing")
     require(not any(trouble.name == "bad-store" for trouble in world.lasting))
     store = world.place.path(world.nodes[0].host, world.file["backup"]["to"])
-    if how == "full":
+    if how == "full" and in_lab(world.setup):  # elsewhere the store has no disk of its own
         filler = store.with_name("filler")
         world.trouble("bad-store", "", filler.unlink)
         with suppress(OSError), filler.open("wb", buffering=0) as file:

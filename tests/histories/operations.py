@@ -97,7 +97,9 @@ def replace_host(world: World, host: str, old: str) -> None:
 
 @operation("switchover", weight=4, fits=with_replicas, target="replica replica replica2 host restore probe")
 def switchover(world: World, target: str) -> None:
-    node = world.pick({"host": "primary", "restore": "replica", "probe": "replica"}.get(target, target))
+    node = world.name_in_command(
+        {"host": "primary", "restore": "replica", "probe": "replica"}.get(target, target)
+    )
     options = {"host": [node.host], "restore": ["--restore"], "probe": ["--to", node.name, "--probe"]}
     result = world.type("switchover", *options.get(target, ["--to", node.name]))
     if done(world, result) and target != "restore":
@@ -110,7 +112,7 @@ def switchover(world: World, target: str) -> None:
 
 @operation("restart", weight=2, nodes="all primary replica sentinel")
 def restart(world: World, nodes: str) -> None:
-    chosen = world.servers if nodes == "all" else [world.pick(nodes)]
+    chosen = world.servers if nodes == "all" else [world.name_in_command(nodes)]
     before = world.infos()
     result = world.type("restart", *([] if nodes == "all" else [chosen[0].name]))
     if done(world, result) and world.calm:
@@ -125,7 +127,7 @@ def restart(world: World, nodes: str) -> None:
 
 @operation("reshard", weight=4, fits=in_cluster, how="move move rebalance keys weight batches abandon")
 def reshard(world: World, how: str) -> None:
-    source, target = world.pick("primary"), world.pick("primary2")
+    source, target = map(world.name_in_command, ("primary", "primary2"))
     move = ["--from", source.name, "--to", target.name, "--slots", "1500"]
     options = {
         "move": move,
@@ -163,7 +165,7 @@ def rotate(world: World, secret: str, finish: str) -> None:
 
 @operation("promote", weight=1.5, fits=with_replicas, node="replica replica2")
 def promote(world: World, node: str) -> None:
-    chosen = world.pick(node)
+    chosen = world.name_in_command(node)
     result = world.type("promote", chosen.name, may_fail=True)
     if result.ok and not world.interrupted:
         must(chosen in world.with_role("primary"), result, f"{chosen.name} is no primary")

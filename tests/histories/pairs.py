@@ -20,7 +20,7 @@ Pair = tuple[str, str]
 
 _PER_DEPLOYMENT = 10
 #: A step can make no sense with the options that it drew. After this number of draws, its pair counts as left out.
-_ATTEMPTS = 2
+_ATTEMPTS = 4
 #: These use up the deployment, its spare hosts or its old server.
 _ONCE = {"release", "replace-host", "migrate", "old-server-restarts-empty"}
 
@@ -118,8 +118,8 @@ class Schedule:
         steps = [Step.parse("migrate go=on way=any" if "origin" in setup else "backup")]
         for pair in chosen:
             operation, fault = step_of(rng, KINDS[pair[0]], setup), pair[1]
-            if fault in SIGNALS:  # not every command has an effect on a server
-                moment = "0.7" if self._attempts[pair] else rng.choice([FIRST_EFFECT, "1.5"])
+            if fault in SIGNALS:  # not every command has an effect on a server, and a refusal is quick
+                moment = (rng.choice([FIRST_EFFECT, "1.5"]), "0.7", "0.2", "0.1")[self._attempts[pair]]
                 steps += [replace(operation, moment=moment, meanwhile=Step(fault)), Step("settle")]
             else:
                 steps += [step_of(rng, KINDS[fault], setup), operation, Step("settle")]

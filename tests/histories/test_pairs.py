@@ -33,5 +33,5 @@ def test_failure_in_settle_fails_its_pair_and_keeps_the_later_ones_to_run():
 
 def test_pair_whose_step_was_left_out_does_not_pass():
     history = Schedule("", []).next(random.Random(1))
-    states = [Schedule("", [record(history, pairs=[])] * n).state(pairs_in(history.steps)[0]) for n in (1, 2)]
+    states = [Schedule("", [record(history, pairs=[])] * n).state(pairs_in(history.steps)[0]) for n in (1, 4)]
     assert states == ["to run", "left out"]

@@ -263,6 +263,12 @@ class World:
         require(nodes)
         return nodes[(int(choice[-1]) - 1 if choice[-1].isdigit() else 0) % len(nodes)]
 
+    def name_in_command(self, choice: str) -> Node:
+        """Like ``pick``. During a fault, an operator also names a server that does not run."""
+        if self.calm or self.with_role(choice.rstrip("0123456789")):
+            return self.pick(choice)
+        return self.servers[0 if choice == "primary" else -1]
+
     def ask(self, node: Node, *words: object) -> Any:
         """Sends a command as the administrator. Leaves the step out if the server does not take it."""
         try:
