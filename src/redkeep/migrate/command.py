@@ -18,7 +18,7 @@ from redkeep.migrate.observe import observe
 from redkeep.migrate.oldside import Choices, OldSide
 from redkeep.migrate.opening import open_sides
 from redkeep.migrate.refusals import refusal_error
-from redkeep.migrate.replication import crashes
+from redkeep.migrate.replication import crashes, lostfolders
 from redkeep.migrate.result import MigrationResult
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps import abandon, copyswap, end, fence, follow, notices, settings, swap
@@ -44,6 +44,8 @@ ACTIONS: dict[str, Callable[[Any], Awaitable[None]]] = {
     "follow-again": follow.follow_again,
     "start-new": crashes.start_new,
     "start-nodes": crashes.start_nodes,
+    "recreate-new": lostfolders.recreate_new,
+    "recreate-servers": lostfolders.recreate_servers,
     "elect": crashes.elect,
     "compare": swap.compare,
     "may-swap": swap.may_swap,

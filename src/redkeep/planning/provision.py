@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import joined, tr, tr_in
+from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts, Observed, Unreachable
+from redkeep.planning.datadisk import missing_disk
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
@@ -110,6 +112,23 @@ def is_displaced(node: DesiredNode, observed: Observed) -> bool:
     """Whether the node's process still works in a data folder that was deleted or moved."""
     facts = observed.facts.get(node.host)
     return facts is not None and node.paths.name in facts.displaced_folders
+
+
+def has_lost_its_files(node: DesiredNode, observed: Observed) -> bool:
+    """Whether the node's data folder, or what was in it, is gone. Not if its disk is only missing."""
+    if not (facts := observed.facts.get(node.host)) or missing_disk(node, observed):
+        return False
+    return is_displaced(node, observed) or node.paths.own_config not in facts.existing_paths
+
+
+def lost_files_text(node: DesiredNode) -> str:
+    return tr(
+        "{node}: the files in {data} were deleted, so a restart would lose its data. "
+        "To save it again: {command}",
+        node=node.name,
+        data=node.paths.data,
+        command=Run("apply"),
+    )
 
 
 def changed_files(

@@ -25,12 +25,12 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.migration.facts import newest_server
-from redkeep.planning.provision import is_started
+from redkeep.planning.provision import has_lost_its_files, is_started
 from redkeep.run.snapshots import save_snapshot, wait_for_disk
 from redkeep.run.steps.processes import stop
 
 
-async def write_to_disk(sides: Sides) -> None:
+async def write_to_disk(sides: Sides, without: Sequence[DesiredNode] = ()) -> None:
     """Waits until each running server has its keys on disk. Raises ``EngineError`` if one cannot write them."""
     fleet = sides.deployment.fleet
 
@@ -45,7 +45,7 @@ async def write_to_disk(sides: Sides) -> None:
             )
             raise EngineError(tr("the server cannot write its keys to disk"), where=node.name, next=hint)
 
-    running_nodes = sides.state.observed.views
+    running_nodes = sides.state.observed.views.keys() - {node.name for node in without}
     await asyncio.gather(*(write(node) for node in sides.state.desired.servers if node.name in running_nodes))
 
 
@@ -53,7 +53,10 @@ async def remove_append_only_file(sides: Sides) -> None:
     """Turns off and deletes the append-only file, if the new server had it only for the migration."""
     if sides.disk_settings:
         await sides.save_settings({})
-        await sides.new.client.all([("CONFIG", "SET", "appendonly", "no"), ("CONFIG", "REWRITE")])
+        await sides.new.client.call("CONFIG", "SET", "appendonly", "no")
+        if has_lost_its_files(sides.new_node, sides.state.observed):
+            return
+        await sides.new.client.call("CONFIG", "REWRITE")
         await _in_data_folder(sides, "rm -rf appendonlydir appendonly.aof")
 
 

@@ -18,7 +18,9 @@ from redkeep.migrate.steps.undo import remove_undo
 from redkeep.model.advice import Run, for_each
 from redkeep.model.events import Note
 from redkeep.model.plan import Step
+from redkeep.planning.desired import DesiredNode
 from redkeep.planning.migration.texts import meaning
+from redkeep.planning.provision import has_lost_its_files, lost_files_text
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.migration.storing import forget_migration
 
@@ -168,12 +170,21 @@ async def may_forget(sides: Sides) -> None:
     await sides.confirm(text, tr("Applications keep using the old server."))
 
 
+def _warn_about_lost_files(sides: Sides) -> list[DesiredNode]:
+    """Returns the servers that only ``apply`` can make save again. It waits for the end of the migration."""
+    desired, observed = sides.state.desired, sides.state.observed
+    nodes = [node for node, _ in desired.answering_servers(observed) if has_lost_its_files(node, observed)]
+    for node in nodes:
+        sides.warn(lost_files_text(node))
+    return nodes
+
+
 async def forget(sides: Sides) -> None:
     if sides.facts.missing != "removed":
         await sides.job.remove()
         if sides.migration.ending == "cancel":
             await end_false_notices(sides)
-        await write_to_disk(sides)
+        await write_to_disk(sides, without=_warn_about_lost_files(sides))
         await remove_append_only_file(sides)
     await close_tunnels(sides)
     await forget_migration(sides.deployment)

@@ -12,7 +12,7 @@ from redkeep.model.topology import Observed
 from redkeep.planning.datadisk import missing_disk, missing_disk_text
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfirewall import ban_findings, describe, firewall_changes
-from redkeep.planning.provision import firewall_problem, stopped_timers
+from redkeep.planning.provision import firewall_problem, has_lost_its_files, lost_files_text, stopped_timers
 
 
 def host_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
@@ -33,17 +33,8 @@ def host_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
             if disk := missing_disk(node, observed):
                 text = f"{node.name}: {missing_disk_text(node, disk)}"
                 yield Condition("deployment", tr("every node has its data folder"), "no", text, Run("apply"))
-            elif (
-                node.paths.name in facts.displaced_folders
-                or node.paths.own_config not in facts.existing_paths
-            ):
-                text = tr(
-                    "{node}: the files in {data} were deleted, so a restart would lose its data. "
-                    "To save it again: {command}",
-                    node=node.name,
-                    data=node.paths.data,
-                    command=Run("apply"),
-                )
+            elif has_lost_its_files(node, observed):
+                text = lost_files_text(node)
                 yield Condition("deployment", tr("every node has its data folder"), "no", text, Run("apply"))
 
 

@@ -14,6 +14,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.migration.record import Migration
+from redkeep.planning.provision import has_lost_its_files
 from redkeep.planning.switchover import NOWHERE
 
 #: A value of the setting ``min-replicas-to-write`` that can never be met, so that a primary refuses writes. A Cluster
@@ -77,6 +78,8 @@ class Facts(Value):
     #: why the old server cannot get the writes of the new one
     no_way_back: str = ""
     found: Found = Found()
+    #: the servers whose files were deleted, if the old server can replace their keys
+    to_recreate: tuple[str, ...] = ()
 
 
 def new_server(migration: Migration | None, desired: Desired, observed: Observed) -> DesiredNode | None:
@@ -139,6 +142,21 @@ def facts_of(
         any(each != node and each.name not in observed.views for each in desired.all_nodes),
         no_way_back,
         _counted_loss(migration, old, view) if view and new == "replica" and not linked else Found(),
+        _to_recreate(migration, old, desired, observed),
+    )
+
+
+def _to_recreate(migration: Migration, old: OldView, desired: Desired, observed: Observed) -> tuple[str, ...]:
+    is_source = (
+        migration.phase == "following" and migration.ending in ("", "cancel") and old.role == "primary"
+    )
+    if migration.copied or not is_source or few_keys_left(_count(old.info, "keys"), migration.keys):
+        return ()
+    return tuple(
+        node.name
+        for node in desired.servers
+        # Without managed.conf, the server was only added to the deployment file.
+        if has_lost_its_files(node, observed) and node.paths.managed in observed.facts[node.host].digests
     )
 
 

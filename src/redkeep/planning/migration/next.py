@@ -142,6 +142,8 @@ def route(request: Request, facts: Facts) -> Route:
     first: Route = []
     if migration.copied and state == "swapping" and _keeps_old(goal):
         first.append(Do("unfence"))  # applications wait for this
+    if facts.new in ("down", "deposed") and migration.node in facts.to_recreate:
+        first.append(Do("recreate-new"))
     if facts.new in ("down", "deposed") or (facts.nodes_down and not facts.alone and is_reshaped(facts)):
         first.append(Do("start-nodes"))
     if goal == "back" and state in ("stale", "following") and not migration.copied:
@@ -150,6 +152,8 @@ def route(request: Request, facts: Facts) -> Route:
         first.append(Look("late-writes"))
     elif state != "finishing":
         first.append(Look("lost-keys"))
+    if facts.to_recreate and state in ("stale", "following", "cancelling"):
+        first.append(Do("recreate-servers"))
     steps = {"finish": _finish, "cancel": _cancel}.get(goal, _change_roles)
     return [*first, *steps(request, state, facts)]
 

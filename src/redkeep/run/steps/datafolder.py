@@ -51,10 +51,11 @@ def require_known_state(node: DesiredNode, view: NodeView | Unreachable) -> None
         )
 
 
-async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
+async def leave_deleted_folder(context: Context, node: DesiredNode, *, is_copy: bool = False) -> None:
     """Prepares the restart of a server that cannot save, because it still works in a deleted folder.
 
     Raises ``EngineError`` if a primary's keys could not be saved. The server must then keep running.
+    With ``is_copy``, the caller knows that another server has the keys, so they are not saved.
     """
     if node.sentinel:
         return
@@ -68,7 +69,9 @@ async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
         epoch = view.cluster.current_epoch
         text = f"{nodes.rstrip()}\nvars currentEpoch {epoch} lastVoteEpoch {epoch}\n"
         await host.write([RemoteFile(node.paths.nodes_conf, text.encode(), 0o600, user or "root")], user=user)
-    if view.role == "primary" or not (view.link_up or await _follows_a_primary_with_keys(context, view)):
+    if is_copy:  # a server does not stop while it tries to write its first append-only file
+        await context.fleet.call(node, "CONFIG", "SET", "appendonly", "no")
+    elif view.role == "primary" or not (view.link_up or await _follows_a_primary_with_keys(context, view)):
         # Every version loads a snapshot with the name of the single append-only file.
         name = "appendonly.aof" if context.spec.aof else "dump.rdb"
         script = invocation("nodes/savememory", node.paths.folder, name, SERVER_USER=user)

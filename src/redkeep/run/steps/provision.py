@@ -76,6 +76,12 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
         ) from None
 
 
+async def create_folders(context: Context, node: DesiredNode) -> None:
+    data_dir = context.observed.facts[node.host].data_dir
+    script = _prepare_script(context.desired.hosts[node.host], (node,), data_dir.root if data_dir else "")
+    await context.host(node.host).run(script)
+
+
 def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...], data_root: str) -> str:
     return invocation(
         "setup/folders",
