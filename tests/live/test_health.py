@@ -256,3 +256,16 @@ def test_apply_keeps_the_keys_of_a_primary_whose_data_folder_was_deleted(
         site.run("restart", f"local:{site.port}", "--yes", "--applications-ready").ok()
         client = site.client()
         assert [client.get(key) for key in keys] == [key.encode() for key in keys]
+
+
+def test_a_cluster_changes_only_after_a_server_has_left_its_deleted_folder(tmp_path: Path) -> None:
+    """That server would exit, with the only copy of its keys, when it cannot save the change."""
+    text = "shards: 3\nreplicas: {}\naccept_risk: true\n"
+    with contextmanager(deployed)(tmp_path, available()[-1], "cluster", 6, text.format(0)) as site:
+        site.admin(site.port).set("{b}only", "here")
+        subprocess.run(["find", data_folder(site, site.port), "-delete"], check=True)
+        others = ("--from", f"local:{site.port + 1}", "--to", f"local:{site.port + 2}")
+        site.run("reshard", *others, "--slots", "10", "--yes").error(4, "redkeep apply")
+        site.write(text.format(1))
+        site.apply()
+        assert site.client().get("{b}only") == b"here"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
@@ -12,7 +14,7 @@ from redkeep.planning.growth.tls import tls_steps, urgent_steps
 from redkeep.planning.growth.tocluster import conversion_steps, is_converting
 from redkeep.planning.hostfirewall import firewall_steps
 from redkeep.planning.oldservers.sharedlogin import own_login_steps
-from redkeep.planning.provision import has_other_credentials, provision_steps
+from redkeep.planning.provision import has_other_credentials, is_displaced, provision_steps
 from redkeep.planning.reboots import reboot_steps
 from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.planning.removal import removal_steps
@@ -20,6 +22,8 @@ from redkeep.planning.replication import monitoring_steps, replication_steps, se
 from redkeep.planning.reshard import settle_steps
 from redkeep.planning.scaling import scaling_steps
 from redkeep.planning.takeover import takeover_steps
+
+_CLUSTER_CHANGES = ("slots", "meet", "replicate", "settle", "move", "in-turn")
 
 
 def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
@@ -63,4 +67,17 @@ def plan(desired: Desired, observed: Observed) -> Plan:
     steps += reboot_steps(desired, observed)
     steps += proxy_steps(desired, observed)
     steps += removal_steps(desired, observed)
-    return Plan.of(steps)
+    return Plan.of(_displaced_first(desired, observed, steps))
+
+
+def _displaced_first(desired: Desired, observed: Observed, steps: list[Step]) -> list[Step]:
+    """A Cluster node exits if it cannot save a change of the Cluster. So it leaves a deleted folder before any change."""
+    changes = any(step.stage in _CLUSTER_CHANGES or step.action == "switchover" for step in steps)
+    if desired.spec.mode != "cluster" or not changes:
+        return steps
+    return [
+        replace(step, stage="start")
+        if step.action == "restart" and is_displaced(desired.node(step.node), observed)
+        else step
+        for step in steps
+    ]

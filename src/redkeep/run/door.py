@@ -23,6 +23,7 @@ from redkeep.planning.identity import check_owner
 from redkeep.planning.migration.facts import Facts, OldView
 from redkeep.planning.migration.states import is_reshaped, serves_applications, state_of
 from redkeep.planning.migration.texts import advice
+from redkeep.planning.provision import is_displaced
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.migration.observing import facts_in, migration_facts
 from redkeep.run.migration.storing import stored_migration
@@ -175,7 +176,21 @@ async def begin_change(
             where=str(deployment.file),
             next=tr("write `tls: true` or `tls: false`, then run {apply}", apply=Run("apply")),
         )
+    if spec.mode == "cluster" and command in ("reshard", "switchover", "drill"):
+        _require_data_folders(state)
     return state
+
+
+def _require_data_folders(state: State) -> None:
+    for node, _ in state.desired.answering_servers(state.observed):
+        if is_displaced(node, state.observed):
+            raise RefusedError(
+                tr(
+                    "this server's data folder was deleted or moved. A change of the Cluster would stop it, and lose its keys"
+                ),
+                where=node.name,
+                next=tr("{apply}, then run the command again", apply=Run("apply")),
+            )
 
 
 def partner_texts(file: Path, partner: Partner) -> tuple[str, str]:

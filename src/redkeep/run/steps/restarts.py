@@ -59,7 +59,9 @@ async def restart(context: Context, step: Step) -> None:
     """Restarts the node. Raises ``EngineError`` if other nodes are unhealthy, or if this node is unhealthy afterwards."""
     node = context.desired.node(step.node)
     files = changed_files(files_for(node, context.observed, "restart"), context.observed.facts.get(node.host))
-    await wait_for_others(context, node)
+    is_urgent = step.stage == "start"  # the other nodes might need later steps to become healthy
+    if not is_urgent:
+        await wait_for_others(context, node)
     await prepare_replay(context, node)
     host = context.host(node.host)
     previous = [replace(file, content=old) for file in files if (old := await host.read(file.path))]
@@ -78,14 +80,16 @@ async def restart(context: Context, step: Step) -> None:
         return await move(context, node) if moves else "", await _start_or_go_back(context, node, previous)
 
     not_moved, harm = await uninterrupted(context, node, stop_and_start())
-    await _wait_for_sync(context, node)
+    if not (is_urgent and _node_problem(context.observed.nodes[node.name])):
+        await _wait_for_sync(context, node)
     if wrote_snapshot:  # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
     if harm:
         raise harm
     if not_moved:
         raise move_failed(node, not_moved)
-    await wait_for_others(context, node)
+    if not is_urgent:
+        await wait_for_others(context, node)
 
 
 async def uninterrupted(context: Context, node: DesiredNode, stop_and_start: Awaitable[_T]) -> _T:
