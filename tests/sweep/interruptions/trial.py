@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from tests.histories.judges import within
 from tests.histories.resp import Refused
@@ -48,6 +48,9 @@ class Trials:
             log(traceback.format_exc())
             outcome, detail = "unhealthy", repr(error)
         log(f"{outcome} {detail}")
+        if outcome not in ALLOWED and self._scene:
+            with suppress(Violation):
+                self._scene.deployment.computer.run("check")  # for the log: the servers are gone afterwards
         keeps = outcome == DONE and not self._begun_by and self._scene.reusable
         if not keeps or len(self._scene.app.ledger.expected()) > _MAX_WRITES:
             self.close()
