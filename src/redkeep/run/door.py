@@ -186,7 +186,8 @@ def _require_data_folders(state: State) -> None:
         if is_displaced(node, state.observed):
             raise RefusedError(
                 tr(
-                    "this server's data folder was deleted or moved. A change of the Cluster would stop it, and lose its keys"
+                    "this server's data folder was deleted or moved. "
+                    "A change of the Cluster would stop it, and lose its keys"
                 ),
                 where=node.name,
                 next=tr("{apply}, then run the command again", apply=Run("apply")),
