@@ -36,6 +36,8 @@ class World(NamedTuple):
     new_down: bool = False
     missing: str = ""
     too_old: bool = False
+    #: whether the new server's data folder was deleted
+    no_folder: bool = False
 
     @property
     def writers(self):
@@ -75,7 +77,13 @@ def facts(w, found):
         missing=w.missing,
         no_way_back="it is too old" * (w.too_old and w.old == "replica"),
         found=found,
+        to_recreate=("h1:6379",) * (w.no_folder and _old_is_source(w)),
     )
+
+
+def _old_is_source(w):
+    follows = w.phase == "following" and w.ending in ("", "cancel") and not w.copied
+    return follows and w.old == "primary" and not w.emptied
 
 
 def effects(name, w):
@@ -90,8 +98,11 @@ def effects(name, w):
     lift = [] if w.old_away or w.old != "fenced" else [{"old": "primary"}]
     moved, following = {"phase": "moved", "in_use": True}, {"phase": "following", "in_use": False}
     keep_old = [{"old": "primary"}, following]
+    recreate = [{"no_folder": False, "new_down": False, "only_old": True} | overwrite | promote]
     return {
         "begin": [following],
+        "recreate-new": recreate,
+        "recreate-servers": recreate,
         "change-to-copy": [promote, {"copied": True}],
         "first-copy": follow,
         "follow-again": [] if w.copied else follow,
@@ -157,7 +168,7 @@ def run(w, request):
 
 
 def mended(w):
-    return w._replace(old_away="", new_down=False, missing="")
+    return w._replace(old_away="", new_down=False, missing="", no_folder=False)
 
 
 def events(w):
@@ -167,6 +178,8 @@ def events(w):
         return
     yield from (w._replace(old_away=how) for how in ("silent", "locked"))
     yield w._replace(new_down=True)
+    if w.phase == "following" and not w.copied:
+        yield from (w._replace(no_folder=True, new_down=down) for down in (False, True))
     yield from (w._replace(missing=which) for which in ("needed", "all", "removed"))
     if w.shape != "single" and w.phase in ("following", "moved"):
         yield w._replace(missing="spare")
