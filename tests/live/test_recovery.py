@@ -221,7 +221,8 @@ def test_a_salvage_after_a_power_cut_has_one_record_and_hides_no_later_one(deplo
     assert reasons() == ["damaged", "rollback"]
 
 
-def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy) -> None:
+@pytest.mark.parametrize("replica", ["loads slowly", "starts late"])
+def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy, replica: str) -> None:
     site = deploy("standalone", 2, "replicas: 1\n")
     fill(site)
     for port in (site.port, site.port + 1):
@@ -232,7 +233,15 @@ def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy) -> N
         switch.off()
     snapshot = switches[0].folder / "dump.rdb"
     snapshot.write_bytes(snapshot.read_bytes()[:600])
-    applied = site.run("apply", "--yes").ok()
+    folder = switches[1].folder
+    if replica == "loads slowly":
+        with (folder / "node.conf").open("a") as config:
+            config.write("key-load-delay 50000\nloading-process-events-interval-bytes 1024\n")
+    # The gate waits for this lock.
+    with subprocess.Popen(
+        ["flock", folder.parent / "moving", "sleep", "12" if replica == "starts late" else "0"]
+    ):
+        applied = site.run("apply", "--yes").ok()
     assert f"@127.0.0.1:{site.port}" in applied.stdout
     assert site.admin(site.port).dbsize() == 200
     assert site.run("status", "--json").json["state"] == "ok"

@@ -153,6 +153,17 @@ def intact_copy(desired: Desired, observed: Observed, node: DesiredNode) -> Desi
     return next((n for n in others if _serves(observed, n)), replica if replica in others else None)
 
 
+def loading_copy(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
+    """Returns another server of the shard that is loading its files."""
+    views = ((n, observed.views.get(n.name)) for n in _shard(desired, node) if n != node)
+    return next((n for n, view in views if view and view.info.get("loading") == "1"), None)
+
+
+def silent_copies(desired: Desired, observed: Observed, node: DesiredNode) -> list[str]:
+    """Returns the other servers of the shard that do not answer."""
+    return [n.name for n in _shard(desired, node) if n != node and n.name not in observed.views]
+
+
 def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure: LoadFailure) -> Remedy:
     """Returns what to do about a server that cannot load its files."""
     problem = tr('{node} cannot load its files. Its log says: "{error}"', node=node.name, error=failure.error)
@@ -176,7 +187,10 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
                 Run("check"),
             )
         return Remedy(problem, remedy.advice, remedy.command)
-    down = [n.name for n in _shard(desired, node) if n != node and n.name not in observed.views]
+    if copy := loading_copy(desired, observed, node):
+        advice = tr("{copy} is still loading its copy. Wait for that, then run", copy=copy.name)
+        return Remedy(problem, advice, Run("status"))
+    down = silent_copies(desired, observed, node)
     first = (
         tr("{down} might have an intact copy: start that first if you can. Otherwise, ", down=", ".join(down))
         if down

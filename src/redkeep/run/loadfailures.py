@@ -12,7 +12,7 @@ from redkeep.model.health import Condition
 from redkeep.model.loadfailure import LoadFailure, load_failure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.recovery import intact_copy, load_remedy, promotions
+from redkeep.planning.recovery import intact_copy, load_remedy, loading_copy, promotions
 from redkeep.run.fleet import Fleet
 
 #: Enough for several starts. A start logs about 2 kB.
@@ -57,7 +57,8 @@ async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed
 
 def require_loadable(desired: Desired, observed: Observed, node: DesiredNode, failure: LoadFailure) -> None:
     """Raises ``EngineError`` with the server's error, unless the gate can get the data from another server."""
-    if not (failure.damaged and intact_copy(desired, observed, node)):
+    copy = intact_copy(desired, observed, node) or loading_copy(desired, observed, node)
+    if not (failure.damaged and copy):
         remedy = load_remedy(desired, observed, node, failure)
         raise EngineError(
             remedy.problem, where=f"{node.host}: {node.paths.data}", next=f"{remedy.advice}: {remedy.command}"

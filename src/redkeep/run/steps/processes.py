@@ -26,7 +26,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.units import LAUNCHER, SYSTEMD_RUN
-from redkeep.planning.recovery import load_remedy
+from redkeep.planning.recovery import load_remedy, silent_copies
 from redkeep.run.context import Context
 from redkeep.run.edits.trial import rejected_setting
 from redkeep.run.loadfailures import require_loadable
@@ -44,6 +44,8 @@ START_LIMIT = 120.0
 STOP_LIMIT = 150.0
 #: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
 FIRST_SYNC_LIMIT = 20.0
+#: Seconds that a server with damaged files waits for an answer from the others of its shard, which start with it.
+_COPIES_LIMIT = 30.0
 #: Seconds after which the user is told what a start waits for.
 _SILENT_WAIT = 5.0
 #: Runs a command in the background, so that it continues after Redkeep exits.
@@ -133,7 +135,8 @@ async def wait_until_ready(
     ``old_lines`` are the lines that the log had before this start, if they are known.
     """
     reason, blocker, log_read_at = tr("no reason known"), "", 0.0
-    announce_at = time.monotonic() + _SILENT_WAIT
+    began = time.monotonic()
+    announce_at = began + _SILENT_WAIT
 
     async def answers() -> bool | Pending:
         nonlocal reason, blocker, log_read_at, announce_at
@@ -143,7 +146,7 @@ async def wait_until_ready(
         reason = error.what
         if time.monotonic() - log_read_at > (1.0 if old_lines is None else 0.3):
             log_read_at = time.monotonic()
-            blocker = await _start_blocker(context, node, old_lines)
+            blocker = await _start_blocker(context, node, old_lines, log_read_at - began)
             if blocker.startswith("waiting") and log_read_at > announce_at:
                 announce_at = math.inf
                 text = tr(
@@ -178,12 +181,16 @@ async def wait_until_ready(
     )
 
 
-async def _start_blocker(context: Context, node: DesiredNode, old_lines: Collection[str] | None) -> str:
+async def _start_blocker(
+    context: Context, node: DesiredNode, old_lines: Collection[str] | None, waited: float
+) -> str:
     """Returns what the start gate waits for, if anything. Raises ``EngineError`` if the log shows a fatal error."""
     tail = await _log_tail(context, node)
     lines = [line for line in tail.splitlines() if line not in (old_lines or ())]
     if (failure := load_failure(lines)) and failure.damaged:
         observed = Observed(context.observed.hosts, await context.fleet.views(context.desired.servers))
+        if waited < _COPIES_LIMIT and (silent := silent_copies(context.desired, observed, node)):
+            return tr("its files are damaged, and {copy} does not answer yet", copy=silent[0])
         require_loadable(context.desired, observed, node, failure)
         return str(load_remedy(context.desired, observed, node, failure))
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
