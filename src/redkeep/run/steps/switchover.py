@@ -110,8 +110,10 @@ async def _wait_until_known_as_replica(
     # Primaries that do not answer Redkeep count towards the majority, but cannot be asked.
     needed = min(majority(sum(bool(n.slots) for n in cluster.nodes)), len(voters))
 
+    informed: set[str] = set()
+
     async def known() -> bool:
-        informed = set()
+        informed.clear()
         for name, view in (await context.fleet.views(voters)).items():
             if isinstance(view, NodeView) and view.cluster:
                 entry = view.cluster.by_id(new_id)
@@ -127,9 +129,11 @@ async def _wait_until_known_as_replica(
     ):
         raise RefusedError(
             tr(
-                "too few primaries list {new} as a replica of {old}; {old} is still the primary",
+                "too few primaries list {new} as a replica of {old} (not confirmed by {others}); {roles}",
                 new=new.name,
                 old=old.name,
+                others=", ".join(n.name for n in voters if n.name not in informed),
+                roles=await current_roles(context, old.shard),
             ),
             where=tr("shard {shard}", shard=old.shard + 1),
             next=tr(
