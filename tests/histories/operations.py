@@ -270,7 +270,9 @@ def release(world: World) -> None:
     if result.ok:
         world.released = True
         host = world.pick("primary").host
-        world.trouble("reboot", "disk", told=True)
+        # Without the gate, it is a second primary until the Sentinels demote it (docs/takeover.md).
+        loses = "split" if world.with_role("sentinel") else "disk"
+        reboot = world.trouble("reboot", loses, lambda: world.place.lab.power_on(host), told=True)
         world.place.lab.shut_down(host)
-        world.place.lab.power_on(host)
+        world.mend(reboot)
         must(judges.within(90, world.app.can_write), result, f"after a reboot: {world.app.last_error}")
