@@ -34,6 +34,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.managedconf import server_file
 from redkeep.planning.migration.record import MIGRATE
+from redkeep.planning.provision import has_lost_its_files
 from redkeep.run.deployment import State
 from redkeep.run.jobs.job import Job
 from redkeep.run.steps import ACTIONS, Context
@@ -227,6 +228,11 @@ class Sides(OldSide):
             text = server_file({**node.settings, **changes}, node.defaulted - changes.keys())
             managed = replace(managed, content=text.encode())
         await self.deployment.fleet.hosts[node.host].write([managed])
+
+    async def rewrite_config(self, node: DesiredNode) -> None:
+        """Skips a server whose files were deleted: it cannot start again until it gets new ones."""
+        if not has_lost_its_files(node, self.state.observed):
+            await self.deployment.fleet.call(node, "CONFIG", "REWRITE")
 
     @property
     def reaches_new_host(self) -> bool:

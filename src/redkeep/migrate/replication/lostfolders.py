@@ -32,3 +32,4 @@ async def _recreate(sides: Sides, node: DesiredNode) -> None:
     await stop(context, node)
     await context.host(node.host).write([node.initial_config], user=context.fleet.layout.user)
     await sides.run_step(node.step("start", "start", ""))
+    sides.state = await sides.deployment.observe()

@@ -72,7 +72,7 @@ async def reset_new_settings(sides: Sides) -> None:
     await config_set(sides.new.client, {name: normal[name] for name in sides.replica_settings})
     if sides.into_cluster:
         await forget_old_server(sides)
-    await sides.deployment.fleet.call(sides.new_node, "CONFIG", "REWRITE")
+    await sides.rewrite_config(sides.new_node)
     if sides.state.desired.sentinels:
         # A Sentinel reads the list of replicas when it starts monitoring, and then only every ten seconds. So first
         # wait up to two seconds for the replicas to connect.
@@ -119,4 +119,4 @@ async def open_new(sides: Sides) -> None:
             await sides.save_settings(sides.disk_settings if node.name == sides.new_node.name else {}, node)
             client = await sides.deployment.fleet.client(node)
             await config_set(client, {name: node.settings[name] for name in CLOSED})
-            await client.call("CONFIG", "REWRITE")
+            await sides.rewrite_config(node)

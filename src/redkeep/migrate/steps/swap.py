@@ -70,6 +70,7 @@ from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.migration.facts import IMPOSSIBLE_REPLICA_COUNT
 from redkeep.planning.migration.texts import advice
+from redkeep.planning.provision import has_lost_its_files
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.waiting import wait_for
 
@@ -290,7 +291,7 @@ async def _swap_roles(sides: Sides, *, back: bool, skipped: str = "") -> int:
         "CLUSTER": ("FROM" if back else "TO") if sides.into_cluster else "",
         "NO_WRITES": IMPOSSIBLE_REPLICA_COUNT,
         "MIN_REPLICAS": "" if back or can_pause else migration.settings["min-replicas-to-write"],
-        "MUST_SAVE": "yes" if back else "",
+        "MUST_SAVE": "yes" if back and not has_lost_its_files(sides.new_node, sides.state.observed) else "",
         "SKIPPED": skipped,
         "LOCK": _lock_path(sides),
         "COMPLETE": "yes",

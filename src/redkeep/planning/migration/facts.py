@@ -150,7 +150,10 @@ def _to_recreate(migration: Migration, old: OldView, desired: Desired, observed:
     is_source = (
         migration.phase == "following" and migration.ending in ("", "cancel") and old.role == "primary"
     )
-    if migration.copied or not is_source or few_keys_left(_count(old.info, "keys"), migration.keys):
+    has_keys = is_source and not few_keys_left(_count(old.info, "keys"), migration.keys)
+    # A Cluster node exits if it cannot save its reset, and --cancel deletes its keys anyway.
+    is_reset = migration.ending == "cancel" and desired.spec.mode == "cluster"
+    if migration.copied or not (has_keys or is_reset):
         return ()
     return tuple(
         node.name
