@@ -75,8 +75,8 @@ read_load_error() {
 }
 
 # aof_is_cut BOOT: true if the append-only file lacks its end. Then lowers NEWEST to the last write that it still has.
-# BOOT is the boot ID at the last start. Each of three signs is enough: a file is shorter than keep saw it; or, after a
-# reboot, the last file ends within a command, or its last timestamp is older than its last change.
+# BOOT is the boot ID at the last start. Each of three signs is enough: a file is shorter than keep saw it; the last file
+# ends within a command; or, after a reboot, its last timestamp is older than its last change.
 aof_is_cut() {
     local word last=$LAST_COMMANDS stamp='' cut=$STRIPPED
     for word in $K_SIZES; do
@@ -84,12 +84,15 @@ aof_is_cut() {
         [ "${word%=*}" != appendonly.aof ] || [ appendonly.aof -ef kept/current/files/appendonly.aof ] || continue
         [ ! -f "${word%=*}" ] || [ "$(stat -c %s "${word%=*}")" -ge "${word#*=}" ] || cut=true
     done
-    $cut || [ "$1" != "$BOOT" ] || return 1
     [ -n "$last" ] || ! [ appendonly.aof -nt gate.boot ] || last=appendonly.aof
+    # Redis 6 begins its file with a snapshot, which ends with the byte ff and a checksum.
+    if [ -s "$last" ] && [[ ! $(tail -c 9 "$last" | od -An -v -tx1) =~ 0d\ 0a$|^\ ff ]]; then
+        # A kill or a full disk ends a write at the end of a block, and that write was not acknowledged.
+        [ "$1" = "$BOOT" ] && [ $(($(stat -c %s "$last") % 512)) = 0 ] || cut=true
+    fi
+    $cut || [ "$1" != "$BOOT" ] || return 1
     if [ -s "$last" ]; then
         stamp=$(tail -c 4M "$last" | grep -aoE '^#TS:[1-9][0-9]{9}' | tail -n 1) stamp=${stamp#*:}
-        # Redis 6 begins its file with a snapshot, which ends with the byte ff and a checksum.
-        [[ $(tail -c 9 "$last" | od -An -v -tx1 | tr -d ' \n') =~ 0d0a$|^ff ]] || cut=true
         [ -z "$stamp" ] || [ $((stamp + 5)) -ge "$(stat -c %Y "$last")" ] || cut=true
     fi
     $cut && NEWEST=${stamp:-0}
