@@ -12,7 +12,7 @@ import shlex
 import time
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.hosts.shell import as_user
@@ -26,7 +26,8 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.units import LAUNCHER, SYSTEMD_RUN
-from redkeep.planning.recovery import load_remedy, silent_copies
+from redkeep.planning.provision import is_started
+from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.run.context import Context
 from redkeep.run.edits.trial import rejected_setting
 from redkeep.run.loadfailures import require_loadable
@@ -61,6 +62,14 @@ _FATAL = (
 
 class Exited(EngineError):
     """A node has exited before it answered."""
+
+
+class _Blocker(NamedTuple):
+    """What a start waits for."""
+
+    text: str = ""
+    #: whether another server has the data, and must be the primary first
+    needs_election: bool = False
 
 
 async def start(context: Context, step: Step) -> None:
@@ -137,6 +146,7 @@ async def wait_until_ready(
     reason, blocker, log_read_at = tr("no reason known"), "", 0.0
     began = time.monotonic()
     announce_at = began + _SILENT_WAIT
+    sentinels = _stopped_sentinels(context)
 
     async def answers() -> bool | Pending:
         nonlocal reason, blocker, log_read_at, announce_at
@@ -146,7 +156,9 @@ async def wait_until_ready(
         reason = error.what
         if time.monotonic() - log_read_at > (1.0 if old_lines is None else 0.3):
             log_read_at = time.monotonic()
-            blocker = await _start_blocker(context, node, old_lines, log_read_at - began)
+            blocker, needs_election = await _start_blocker(context, node, old_lines, log_read_at - began)
+            while needs_election and sentinels:  # the plan starts them only after the servers
+                await launch(context, sentinels.pop())
             if blocker.startswith("waiting") and log_read_at > announce_at:
                 announce_at = math.inf
                 text = tr(
@@ -181,18 +193,29 @@ async def wait_until_ready(
     )
 
 
+def _stopped_sentinels(context: Context) -> list[DesiredNode]:
+    desired = context.desired
+    return [
+        node
+        for node in desired.sentinels
+        if (facts := context.observed.facts.get(node.host)) and node.paths.name in facts.started_folders
+        if not is_started(node, desired.hosts[node.host], facts)
+    ]
+
+
 async def _start_blocker(
     context: Context, node: DesiredNode, old_lines: Collection[str] | None, waited: float
-) -> str:
+) -> _Blocker:
     """Returns what the start gate waits for, if anything. Raises ``EngineError`` if the log shows a fatal error."""
     tail = await _log_tail(context, node)
     lines = [line for line in tail.splitlines() if line not in (old_lines or ())]
     if (failure := load_failure(lines)) and failure.damaged:
         observed = Observed(context.observed.hosts, await context.fleet.views(context.desired.servers))
         if waited < _COPIES_LIMIT and (silent := silent_copies(context.desired, observed, node)):
-            return tr("its files are damaged, and {copy} does not answer yet", copy=silent[0])
+            return _Blocker(tr("its files are damaged, and {copy} does not answer yet", copy=silent[0]))
         require_loadable(context.desired, observed, node, failure)
-        return str(load_remedy(context.desired, observed, node, failure))
+        remedy = load_remedy(context.desired, observed, node, failure)
+        return _Blocker(str(remedy), intact_copy(context.desired, observed, node) is not None)
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
     if not fatal and old_lines is not None and any(_EXITED in line for line in lines):
         fatal = [line for line in lines if " # " in line] or [line for line in lines if _EXITED in line]
@@ -204,7 +227,8 @@ async def _start_blocker(
         )
         raise Exited(error.what, where=error.where, next=error.next)
     gate_messages = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
-    return gate_messages[-1] if gate_messages and gate_messages[-1].startswith("waiting") else ""
+    text = gate_messages[-1] if gate_messages and gate_messages[-1].startswith("waiting") else ""
+    return _Blocker(text, "the Sentinels will promote it" in text)
 
 
 def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
