@@ -41,8 +41,9 @@ class Power:
     """Switches a server and its supervisor off and on, as a power cut of its host would."""
 
     def __init__(self, site: Site, port: int) -> None:
-        self.folder = Path(site.admin(port).config_get("dir")["dir"])
-        self.pids = [int((self.folder / name).read_text()) for name in ("supervisor.pid", "server.pid")]
+        server = site.admin(port).info("server")
+        self.folder = Path(f"/proc/{server['process_id']}/cwd").resolve()
+        self.pids = [int((self.folder / "supervisor.pid").read_text()), server["process_id"]]
         self.command = Path(f"/proc/{self.pids[0]}/cmdline").read_text().split("\0")[:-1]
 
     def off(self) -> None:
@@ -188,7 +189,7 @@ def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str,
     site.run("salvage", node).error(4)  # not confirmed
     result = site.run("salvage", node, "--yes", "--json").ok().json
     assert result["keys"] == keys
-    assert ("redkeep kept restore" in result["loss"]) == (keys == 0)
+    assert ("redkeep kept list" in result["loss"]) == (keys == 0)
     assert {p.name: p.read_bytes() for p in Path(result["kept"]).glob("**/*") if p.name in damaged} == damaged
     assert site.client().set("after", 1)
     assert "start-failed" not in {f["rule"] for f in site.run("check", "--json").json["findings"]}
@@ -245,6 +246,31 @@ def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy, repl
     assert f"@127.0.0.1:{site.port}" in applied.stdout
     assert site.admin(site.port).dbsize() == 200
     assert site.run("status", "--json").json["state"] == "ok"
+
+
+@pytest.mark.parametrize("persistence", ["", AOF], ids=["rdb", "aof"])
+def test_apply_starts_the_sentinels_that_must_replace_a_damaged_primary(
+    deploy: Deploy, persistence: str
+) -> None:
+    site = deploy("sentinel", 3, persistence)
+    fill(site)
+    for port in site.servers:
+        until(lambda p=port: site.admin(p).dbsize() == 200)
+        until(
+            lambda p=port: (
+                not any(info(site, p)[f"aof_rewrite_{now}"] for now in ("scheduled", "in_progress"))
+            )
+        )
+        site.admin(port).save()
+    primary = next(port for port in site.servers if info(site, port)["role"] == "master")
+    switches = {port: Power(site, port) for port in (*site.sentinels, *site.servers)}
+    for switch in switches.values():
+        switch.off()
+    file = max(switches[primary].folder.glob("appendonlydir/*.incr.aof" if persistence else "dump.rdb"))
+    data = file.read_bytes()
+    file.write_bytes(data[: data.index(b"key:100") + 1 | 1])
+    site.run("apply", "--yes").ok()
+    assert [site.admin(port).dbsize() for port in site.servers] == [200] * 3
 
 
 def test_a_replaced_primary_that_returns_alone_is_not_ok(deploy: Deploy) -> None:

@@ -170,8 +170,8 @@ def _describe_loss(verdict: str, file: Path) -> str:
         case _:
             return tr(
                 "The server can load none of its files, so it starts without keys. After that, `{command}` "
-                "brings back the keys before the damage, if there are any. To get all keys from a backup: "
+                "shows how to bring back the keys before the damage, if there are any. To get all keys from a backup: "
                 "{restore}",
-                command=Run("kept restore", file=file),
+                command=Run("kept list", file=file),
                 restore=Run("restore"),
             )
