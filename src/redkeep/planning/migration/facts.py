@@ -147,13 +147,11 @@ def facts_of(
 
 
 def _to_recreate(migration: Migration, old: OldView, desired: Desired, observed: Observed) -> tuple[str, ...]:
-    is_source = (
-        migration.phase == "following" and migration.ending in ("", "cancel") and old.role == "primary"
-    )
-    has_keys = is_source and not few_keys_left(_count(old.info, "keys"), migration.keys)
-    # A Cluster node exits if it cannot save its reset, and --cancel deletes its keys anyway.
+    follows = migration.phase == "following" and migration.ending in ("", "cancel")
+    # A Cluster node exits if it cannot save the reset with which --cancel ends.
     is_reset = migration.ending == "cancel" and desired.spec.mode == "cluster"
-    if migration.copied or not (has_keys or is_reset):
+    old_has_keys = old.role == "primary" and not few_keys_left(_count(old.info, "keys"), migration.keys)
+    if migration.copied or not (follows or is_reset) or not old_has_keys:
         return ()
     return tuple(
         node.name
