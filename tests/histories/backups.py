@@ -175,7 +175,6 @@ def restore_large(world: World) -> None:
 @operation("restore", weight=3, fits=scheduled)
 def restore_at(world: World) -> None:
     """If ``status`` says that writes are backed up, a second that has passed in good health can be restored."""
-    require(not any(trouble.name == "wrong-clock" for trouble in world.troubles))
     timers(world)
     status = world.status()
     promised = world.calm and status["state"] == "ok" and (status.get("backup") or {}).get("writes")
@@ -183,7 +182,11 @@ def restore_at(world: World) -> None:
     moment = int(time.time())
     time.sleep(4)
     text = datetime.fromtimestamp(moment, UTC).isoformat()
-    result = _restore_all(world, ["--at", text], (moment - 1, moment + 1), may_fail=True)
+    period = (moment - 1, moment + 1)
+    if jumps := [trouble.began for trouble in world.troubles if trouble.name == "wrong-clock"]:
+        # The hosts' clocks decide. One that is ahead passed the moment when it jumped; one that is behind has not.
+        period, promised = (min(jumps) - 1, time.time()), False
+    result = _restore_all(world, ["--at", text], period, may_fail=True)
     has_log = "aof" in world.file.get("persistence", "aof") and world.file["engine"].get("version") != "6.2"
     if promised and has_log and result.status > 0 and not world.interrupted and not world.old:
         raise Violation("false-ok", f"status said that writes are backed up; {result}")
@@ -219,7 +222,7 @@ def rebuild(world: World, hosts: str, key: str) -> None:
     pending, world.pending = world.pending, None
     advice.settle(world)
     file = world.file
-    require(not world.old and "adopted" not in file)
+    require(not world.migrating and "adopted" not in file)
     require(hosts == "same" or len(world.place.spares) >= len(file["hosts"]))
     backup(world)
     require(world.backups)

@@ -281,7 +281,7 @@ def config_set(world: World, node: str, setting: str, rewrite: str) -> None:
 
 @fault(weight=0.7)
 def flushall(world: World) -> None:
-    require(world.calm and not world.on_old_server and not (world.old and world.old.phase != "--finish"))
+    require(world.calm and not world.on_old_server)
     with world.app.stopped():
         began = time.time()
         for node in world.with_role("primary"):

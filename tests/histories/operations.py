@@ -75,7 +75,7 @@ def apply_file(world: World, file: dict, *options: str) -> Result:
 @operation("apply", weight=1.5, fits=in_lab, host="primary replica", old="running running off lost")
 def replace_host(world: World, host: str, old: str) -> None:
     require(world.place.spares and not world.on_old_server and (old == "running" or world.calm))
-    name, file = world.pick(host).host, world.file
+    name, file = world.name_in_command(host).host, world.file
     if old != "running":
         require(len(world.with_role("replica")) and len(file["hosts"]) > 1)
         world.trouble("lost-host", "crash", told=True)
@@ -262,7 +262,7 @@ def prove_failover(world: World, node: str) -> None:
 def release(world: World) -> None:
     """The last step: the servers go on without Redkeep, also after a reboot."""
     advice.settle(world)
-    require(not world.old)
+    require(not world.migrating)
     if world.watch:
         world.watch.stop()
     world.pending = None

@@ -89,10 +89,11 @@ def _take_over(world: World) -> None:
 
 @operation("migrate", "init", weight=25, fits=migrates, go="on on on on back", way="any any copy")
 def migrate(world: World, go: str, way: str) -> None:
-    """Types the next step of the migration, or the one that goes back."""
+    """Types the next step of the migration, or the one that goes back. ``go=surely`` allows no refusal."""
     old = world.old
+    clear_text = ["--allow-clear-text"] * in_lab(world.setup)  # there the old server has a public address
     steps = {
-        "": ([old.url, *["--copy"] * (way == "copy")],) * 2,
+        "": ([old.url, *clear_text, *["--copy"] * (way == "copy")],) * 2,
         "copy": (["--cut-over"], ["--cancel"]),
         "--cut-over": (["--finish"], ["--back"]),
     }
@@ -103,6 +104,8 @@ def migrate(world: World, go: str, way: str) -> None:
         words = steps[old.phase][go == "back"]
     was_calm = world.calm
     result = world.type("migrate", *words)
+    if go == "surely" and not result.ok:
+        raise Violation("needless-failure", str(result))
     if was_calm and words[0] == old.url and [t.name for t in world.open_troubles] == ["unfinished migrate"]:
         _job_ends_well(world)
     if result.ok and words[0] in ("--finish", "--cancel"):

@@ -23,6 +23,10 @@ _PER_DEPLOYMENT = 10
 _ATTEMPTS = 4
 #: These use up the deployment, its spare hosts or its old server.
 _ONCE = {"release", "replace-host", "migrate", "old-server-restarts-empty"}
+#: With other options, these operations need a deployment without a fault.
+_OPTIONS = {"replace-host": {"old": "running"}}
+#: These faults need a deployment that applications use.
+_AFTER_CUT_OVER = {"full-memory", "flushall"}
 
 _LOCAL = (
     "mode=standalone replicas=1 engine=redis-binary endpoint=yes",
@@ -48,6 +52,8 @@ def setups_of(pair: Pair) -> list[Setup]:
     """Empty if the pair makes no sense."""
     operation, fault = pair
     if fault in SIGNALS and not can_be_interrupted(operation):
+        return []
+    if pair == ("migrate", "old-server-restarts-empty"):  # that fault finishes the migration
         return []
     kinds = [KINDS[name] for name in pair if name not in SIGNALS]
     fitting = ([setup for setup in group if all(kind.fits(setup) for kind in kinds)] for group in _SETUPS)
@@ -115,13 +121,16 @@ class Schedule:
             chosen = [pair for pair in fitting if _ONCE.isdisjoint(pair)][:_PER_DEPLOYMENT]
             chosen += [pair for pair in fitting if not _ONCE.isdisjoint(pair)][:1]
             self._running |= set(chosen)
-        steps = [Step.parse("migrate go=on way=any" if "origin" in setup else "backup")]
+        steps = [Step.parse("migrate go=surely way=any" if "origin" in setup else "backup")]
         for pair in chosen:
             operation, fault = step_of(rng, KINDS[pair[0]], setup), pair[1]
+            if "origin" in setup and fault in _AFTER_CUT_OVER:
+                steps.append(Step.parse("migrate go=surely way=any"))
             if fault in SIGNALS:  # not every command has an effect on a server, and a refusal is quick
                 moment = (rng.choice([FIRST_EFFECT, "1.5"]), "0.7", "0.2", "0.1")[self._attempts[pair]]
                 steps += [replace(operation, moment=moment, meanwhile=Step(fault)), Step("settle")]
             else:
+                operation = replace(operation, options={**operation.options, **_OPTIONS.get(pair[0], {})})
                 steps += [step_of(rng, KINDS[fault], setup), operation, Step("settle")]
         return History(setup, tuple(steps))
 

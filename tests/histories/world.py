@@ -211,6 +211,10 @@ class World:
     def on_old_server(self) -> bool:
         return bool(self.old and self.old.in_use)
 
+    @property
+    def migrating(self) -> bool:
+        return bool(self.old and self.old.phase != "--finish")
+
     def status(self) -> dict[str, Any]:
         """Returns the JSON of ``status``. The state is ``error`` if the command failed."""
         result = self.computer.run("status", "--json")
@@ -260,6 +264,9 @@ class World:
     def pick(self, choice: str) -> Node:
         """``primary``, ``replica2`` or ``sentinel``: a running node with that role. The number tells them apart."""
         nodes = self.with_role(choice.rstrip("0123456789"))
+        if not nodes and choice.startswith("primary") and self.on_old_server:
+            port = str(self.old.address[1])  # until the cut-over, the primary replicates the old server
+            nodes = [node for node, reply in self.infos().items() if reply.get("master_port") == port]
         require(nodes)
         return nodes[(int(choice[-1]) - 1 if choice[-1].isdigit() else 0) % len(nodes)]
 
