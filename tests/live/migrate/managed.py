@@ -11,7 +11,7 @@ import select
 import socket
 import socketserver
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
@@ -31,6 +31,8 @@ class Service:
     #: whether a subscriber gets messages without asking; otherwise they arrive late, with the replies to its commands
     passes_messages: bool = False
     poses_as_cluster: bool = False
+    #: is called with each request that the server gets
+    on_request: Callable[[list[bytes]], None] | None = None
 
 
 SERVICES = {
@@ -112,6 +114,8 @@ def _reply(service: Service, words: list[bytes], server: socket.socket, answers:
     text = [word.decode(errors="replace").lower() for word in words]
     if reply := service.replies.get(" ".join(text[:2])) or service.replies.get(text[0]):
         return f"{reply.format(name=text[0], line=' '.join(text))}\r\n".encode()
+    if service.on_request:
+        service.on_request(words)
     server.sendall(hiredis.pack_command(tuple(words)))
     raw = b""
     while (answer := answers.gets()) is False:

@@ -100,10 +100,14 @@ class KeySteps:
         """
         mirror = await self._mirror()
         await self._stop_following()
-        result, seconds = await mirror.update()
+        result, seconds, falls_behind = await mirror.update()
         if seconds < follow_below:
             await self.following.enter_async_context(mirror.following())
-        return _as_json(result) | {"seconds": seconds, "follows": mirror.follows}
+        return _as_json(result) | {
+            "seconds": seconds,
+            "follows": mirror.follows,
+            "falls_behind": falls_behind,
+        }
 
     async def last_copy(self, blocked: Blocked) -> Json:
         mirror = await self._mirror()

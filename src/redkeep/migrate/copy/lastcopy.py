@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 
 from redkeep.errors import RefusedError
 from redkeep.keys.comparing import CompareResult
@@ -25,30 +24,34 @@ QUIET_SECONDS = 1.0
 
 async def copy_until_quiet(mirror: Mirror, blocked: Blocked) -> tuple[CompareResult, Mark]:
     """Copies the changes until no write arrives meanwhile. Raises ``RefusedError`` if that fails."""
-    old, fenced = mirror.source, blocked == "all"
+    fenced = blocked == "all"
     if mirror.follows:
         try:
             # A server that reports its changes has shown that its counters count all writes. So no digest is needed.
-            result, mark = await _until_quiet(old, mirror.copy_changes, blocked, with_keys=False)
+            result, mark = await _until_quiet(mirror, blocked, with_keys=False)
             _require_equal(result, mirror.target)
             await mirror.check_counts()
             return result, mark if fenced else mark | {"unfenced": True}
         except MissedChanges as missed:
             await mirror.give_up(missed)
-    result, mark = await _until_quiet(old, mirror.copy_differences, blocked, with_keys=not fenced)
+    result, mark = await _until_quiet(mirror, blocked, with_keys=not fenced)
     _require_equal(result, mirror.target)
     return result, mark
 
 
-async def _until_quiet(
-    old: Primaries, copy: Callable[[], Awaitable[CompareResult]], blocked: Blocked, *, with_keys: bool
-) -> tuple[CompareResult, Mark]:
+async def _until_quiet(mirror: Mirror, blocked: Blocked, *, with_keys: bool) -> tuple[CompareResult, Mark]:
+    old = mirror.source
     before = await take_mark(old, with_keys=with_keys)
+
+    async def writes_go_on() -> bool:
+        return blocked != "all" and bool(was_written(before, await take_mark(old, with_keys=False)))
+
     for _ in range(_MAX_COMPARISONS):
-        result, _ = await asyncio.gather(copy(), asyncio.sleep(0 if blocked == "all" else QUIET_SECONDS))
+        copy = mirror.copy_changes(writes_go_on) if mirror.follows else mirror.copy_differences()
+        result, _ = await asyncio.gather(copy, asyncio.sleep(0 if blocked == "all" else QUIET_SECONDS))
         after = await take_mark(old, with_keys=with_keys)
         written = was_written(before, after)
-        if written is False or (written is None and blocked == "all"):
+        if result is not None and (written is False or (written is None and blocked == "all")):
             return result, after
         before = after
     if blocked == "all":

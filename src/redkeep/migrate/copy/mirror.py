@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple
 
@@ -49,6 +49,8 @@ class Update(NamedTuple):
     result: CompareResult
     #: how long it would take to make the sides equal if writes stopped now
     seconds: float
+    #: whether the last round had to copy more keys than the one before
+    falls_behind: bool = False
 
 
 @contextlib.asynccontextmanager
@@ -179,11 +181,18 @@ class Mirror:
         await self._copy_functions()
         return await compare_all(self.source, self.target, self._emit, copy_again)
 
-    async def copy_changes(self) -> CompareResult:
-        """Like ``copy_differences`` once writes have stopped, for the reported keys only. Raises ``MissedChanges``."""
+    async def copy_changes(
+        self, in_vain: Callable[[], Awaitable[bool]] | None = None
+    ) -> CompareResult | None:
+        """Like ``copy_differences`` once writes have stopped, for the reported keys only. Raises ``MissedChanges``.
+
+        Returns ``None`` as soon as ``in_vain`` says that writes go on, because each round could then be longer.
+        """
         await self._copy_functions()
         await self._round()
         for _ in range(_MAX_LAST_ROUNDS):
+            if in_vain and await in_vain():
+                return None
             if not (differences := await self._round(compare_first=True)):
                 break
         return self._result(differences)
@@ -277,12 +286,12 @@ class Mirror:
         await self._round()
         before = float("inf")
         while True:
-            started = time.monotonic()
+            started, copied_before = time.monotonic(), len(self._suspects)
             differences = await self._round()
             seconds = time.monotonic() - started
             if seconds < _SHORT_ROUND_SECONDS or seconds > before * _SHRINKING:
                 # The last copy needs one round to copy, and one to compare.
-                return Update(self._result(differences), 2 * seconds)
+                return Update(self._result(differences), 2 * seconds, len(self._suspects) > copied_before)
             before = seconds
 
     def _result(self, differences: list[Difference]) -> CompareResult:

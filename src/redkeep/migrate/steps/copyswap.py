@@ -125,17 +125,24 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
             "the old server refuses writes already. If another migration did that, its deployment has the newer keys"
         )
         sides.emit(Note(tr("warning: {text}", text=text)))
+    falls_behind = False
     while True:
         await _confirm(sides, fence, copied)
         await check_still_primary(sides)  # the question might have waited for long
         await refuse_lost_keys(sides, target)
-        if not copied["follows"]:
+        if falls_behind or not copied["follows"]:
             return fence
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
         copied = await work.run("copy", follow_below=limit)
         if copied["seconds"] < limit:
             await check_still_primary(sides)  # this can have been another comparison of all keys
             return fence
+        # Then more rounds would only make the pause longer.
+        if falls_behind := copied["falls_behind"]:
+            text = tr(
+                "applications write faster than Redkeep copies, so the last copy takes longer the later it starts"
+            )
+            sides.emit(Note(tr("warning: {text}", text=text)))
 
 
 async def _confirm(sides: Sides, fence: Fence, copied: Json) -> None:

@@ -1,0 +1,63 @@
+"""A cut-over by copy ends although applications write faster than the old server can be read."""
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+from redis import ResponseError
+
+from tests.live.migrate.managed import REPLICATION, SERVICES, Service, proxy
+from tests.live.migrate.test_following import assert_equal
+from tests.live.migrate.test_guards import OLD, fill, long
+from tests.live.migrate.test_migrate import migrate
+from tests.live.servers import running
+from tests.terminal import at_terminal
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+
+class FasterWriter:
+    """Writes two keys for each of its keys that Redkeep reads, so each round has twice the keys of the one before."""
+
+    def __init__(self, client):
+        self.client, self.unread, self.count = client, set(), 0
+        self.read_seconds = 0.2
+
+    def write(self, count):
+        names = [b"fast:%d" % number for number in range(self.count, self.count + count)]
+        with suppress(ResponseError):  # the cut-over has stopped writes
+            self.client.mset(dict.fromkeys(names, 1))
+            self.unread.update(names)
+            self.count += count
+
+    def on_request(self, words):
+        for name in self.unread.intersection(words):
+            self.unread.remove(name)
+            time.sleep(self.read_seconds)
+            if self.count < 2000:
+                self.write(2)
+
+
+@pytest.mark.parametrize("can_block", [True, pytest.param(False, marks=long)])
+def test_cut_over_stops_chasing_the_writes(empty, can_block, tmp_path):
+    service = Service(dict.fromkeys(REPLICATION, "-ERR unknown command")) if can_block else SERVICES["aws"]
+    with running(OLD, tmp_path) as old:
+        writer = FasterWriter(fill(old))
+        with proxy(replace(service, passes_messages=True, on_request=writer.on_request), old.port) as port:
+            migrate(empty, f"127.0.0.1:{port}")
+            with at_terminal(empty.run, "migrate", "--cut-over") as screen:
+                screen.expect("yes/no")
+                writer.write(5)
+                screen.press("yes\n")
+                screen.expect("yes/no")
+                writer.read_seconds, before = 0, writer.count
+                screen.press("yes\n")
+                status, text = screen.finish(), " ".join(screen.text.split())
+        if can_block:
+            assert (status, writer.count) == (0, before), text
+            assert_equal(old, empty)
+        else:
+            assert status == 4, text
+            assert "stop your applications" in text
+        assert text.count("write faster than Redkeep copies") == 1
