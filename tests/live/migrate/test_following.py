@@ -153,7 +153,7 @@ def test_managed_service_is_followed_until_the_applications_stop(empty: Site, tm
     with running(OLD, tmp_path) as old, proxy(service, old.port) as port:
         client, before = fill(old, 1000), []
         migrate(empty, f"127.0.0.1:{port}")
-        with Writer(old.client, interval=0.02) as writer:
+        with Writer(old.client) as writer:
             writer.wait_for_writes(5)
             attempt(empty, "--cut-over").error(4, "stop your applications", "still the primary")
         text = cut_over_after(empty, lambda: (client.incr("{k}1"), before.append(calls(old, "type"))))

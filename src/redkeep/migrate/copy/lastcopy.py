@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from redkeep.errors import RefusedError
 from redkeep.keys.comparing import CompareResult
@@ -20,6 +21,21 @@ from redkeep.planning.migration.latewrites import Mark, was_written
 _MAX_COMPARISONS = 3
 #: If writes cannot be blocked, none may arrive for at least this time.
 QUIET_SECONDS = 1.0
+#: The first look for writes is shorter, because stopped applications wait for it.
+_GLANCE_SECONDS = 0.1
+
+
+async def refuse_steady_writes(old: Primaries) -> None:
+    """Saves a copy that could not count. Only for a server that reports its changes, and cannot block writes."""
+    deadline = time.monotonic() + _MAX_COMPARISONS * QUIET_SECONDS
+    before, seconds = await take_mark(old, with_keys=False), _GLANCE_SECONDS
+    while time.monotonic() < deadline:
+        await asyncio.sleep(seconds)
+        after = await take_mark(old, with_keys=False)
+        if not was_written(before, after):
+            return
+        before, seconds = after, QUIET_SECONDS
+    raise _still_written(old, "none")
 
 
 async def copy_until_quiet(mirror: Mirror, blocked: Blocked) -> tuple[CompareResult, Mark]:
@@ -54,8 +70,12 @@ async def _until_quiet(mirror: Mirror, blocked: Blocked, *, with_keys: bool) -> 
         if result is not None and (written is False or (written is None and blocked == "all")):
             return result, after
         before = after
+    raise _still_written(old, blocked)
+
+
+def _still_written(old: Primaries, blocked: Blocked) -> RefusedError:
     if blocked == "all":
-        raise RefusedError(
+        return RefusedError(
             tr(
                 "the old server accepted writes again during the last copy; perhaps this computer lost its connection"
             ),
@@ -67,7 +87,7 @@ async def _until_quiet(mirror: Mirror, blocked: Blocked, *, with_keys: bool) -> 
         if blocked == "commands"
         else tr("applications still write to the old server, and Redkeep cannot block those writes")
     )
-    raise RefusedError(
+    return RefusedError(
         what,
         where=old.nodes[0].name,
         next=tr("stop your applications, then try again"),

@@ -15,7 +15,7 @@ from redkeep.migrate.copy.bycopy import pause_seconds, save_copy
 from redkeep.migrate.copy.failovers import wait_for_new_replicas
 from redkeep.migrate.copy.keysteps import Json, compare_result
 from redkeep.migrate.copy.keywork import KeyWork, key_work, require_storable
-from redkeep.migrate.copy.lastcopy import QUIET_SECONDS
+from redkeep.migrate.copy.lastcopy import QUIET_SECONDS, refuse_steady_writes
 from redkeep.migrate.replication.crashes import write_to_disk
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.clients import disconnect_clients
@@ -130,6 +130,8 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
         await _confirm(sides, fence, copied)
         await check_still_primary(sides)  # the question might have waited for long
         await refuse_lost_keys(sides, target)
+        if copied["follows"] and fence.blocks == "none":
+            await refuse_steady_writes(sides.old_primaries)
         if falls_behind or not copied["follows"]:
             return fence
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
