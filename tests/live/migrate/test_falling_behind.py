@@ -64,7 +64,8 @@ def test_cut_over_stops_chasing_the_writes(empty, can_block, tmp_path):
 
 
 @long
-def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, tmp_path):
+@pytest.mark.parametrize("name", ["aws", "tencent"])  # only the first reports its changes
+def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, name, tmp_path):
     with running(OLD, tmp_path) as old:
         client, before = fill(old), []
 
@@ -72,7 +73,7 @@ def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, tmp_path):
             if before:
                 client.incr("busy")
 
-        with proxy(replace(SERVICES["aws"], passes_messages=True, on_request=write), old.port) as port:
+        with proxy(replace(SERVICES[name], passes_messages=True, on_request=write), old.port) as port:
             migrate(empty, f"127.0.0.1:{port}")
             text = cut_over_after(empty, lambda: before.append(calls(old, "type")), status=4)
             assert "stop your applications" in text

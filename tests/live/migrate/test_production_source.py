@@ -87,7 +87,8 @@ def test_managed_service_loses_no_write_unnoticed(empty: Site, name: str, tmp_pa
         old.client(db=3).set("elsewhere", "yes", ex=10_000)
         first = empty.run("migrate", f"127.0.0.1:{port}", "--yes", "--json", timeout=60).ok().json
         assert (first["copied"], first["keys"]) == (True, 51)
-        with Writer(old.client) as writer:
+        # Without counters, all keys are read seven times before the refusal, and each write adds a key.
+        with Writer(old.client, interval=0.05 if name == "alibaba" else 0.002) as writer:
             writer.wait_for_writes(5)
             attempt(empty, "--cut-over").error(4, "stop your applications", "still the primary")
         until(lambda: client.set("last", 1))

@@ -130,7 +130,7 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
         await _confirm(sides, fence, copied)
         await check_still_primary(sides)  # the question might have waited for long
         await refuse_lost_keys(sides, target)
-        if copied["follows"] and fence.blocks == "none":
+        if fence.blocks == "none":
             await refuse_steady_writes(sides.old_primaries)
         if falls_behind or not copied["follows"]:
             return fence
