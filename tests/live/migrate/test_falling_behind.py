@@ -80,3 +80,20 @@ def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, name, tmp_
             assert calls(old, "type") == before.pop()
             cut_over_after(empty, lambda: None)
         assert_equal(old, empty)
+
+
+@long
+def test_slow_answers_are_not_taken_for_writes(empty, tmp_path):
+    delays = []
+
+    def delay(words):
+        if delays and b"commandstats" in words:
+            time.sleep(delays.pop())
+
+    service = replace(SERVICES["tencent"], on_request=delay)
+    with running(OLD, tmp_path) as old, proxy(service, old.port) as port:
+        fill(old)
+        migrate(empty, f"127.0.0.1:{port}")
+        cut_over_after(empty, lambda: delays.extend([3.2, 3.2]))
+        assert not delays
+        assert_equal(old, empty)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 from redkeep.errors import RefusedError
 from redkeep.keys.comparing import CompareResult
@@ -27,15 +26,14 @@ _GLANCE_SECONDS = 0.1
 
 async def refuse_steady_writes(old: Primaries) -> None:
     """Saves a copy that could not count. Only for a server that cannot block writes; it needs write counters."""
-    deadline = time.monotonic() + _MAX_COMPARISONS * QUIET_SECONDS
-    before, seconds = await take_mark(old, with_keys=False), _GLANCE_SECONDS
-    while time.monotonic() < deadline:
+    before = await take_mark(old, with_keys=False)
+    for seconds in (_GLANCE_SECONDS, *[QUIET_SECONDS] * _MAX_COMPARISONS):
         await asyncio.sleep(seconds)
         after = await take_mark(old, with_keys=False)
         # With this flag, the counters of another process behind a proxy prove nothing.
         if not was_written(before | {"unfenced": True}, after):
             return
-        before, seconds = after, QUIET_SECONDS
+        before = after
     raise _still_written(old, "none")
 
 

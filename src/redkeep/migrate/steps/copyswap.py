@@ -129,9 +129,9 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
     while True:
         await _confirm(sides, fence, copied)
         await check_still_primary(sides)  # the question might have waited for long
-        await refuse_lost_keys(sides, target)
         if fence.blocks == "none":
             await refuse_steady_writes(sides.old_primaries)
+        await refuse_lost_keys(sides, target)
         if falls_behind or not copied["follows"]:
             return fence
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
