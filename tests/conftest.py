@@ -9,6 +9,8 @@ import shutil
 import signal
 import tempfile
 import uuid
+import warnings
+from collections.abc import Generator
 from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
@@ -76,6 +78,17 @@ def own_state_home(monkeypatch: pytest.MonkeyPatch) -> None:
 def pytest_collection_finish() -> None:
     """Excludes the imported modules and collected tests from garbage collection, which would scan them many times."""
     gc.freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Collects the garbage of a test that may leave connections open. Otherwise a later test would fail for it."""
+    result = yield
+    if any("Unraisable" in mark.args[0] for mark in item.iter_markers("filterwarnings")):
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", ResourceWarning)
+            gc.collect()
+    return result
 
 
 @pytest.hookimpl(tryfirst=True)

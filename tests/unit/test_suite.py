@@ -39,3 +39,43 @@ def test_a_run_continues_with_the_tests_that_have_not_passed(root, tmp_path):
         result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
         assert (result.returncode, summary in result.stdout) == (status, True), result
     assert re.search(r"all parts on \S+: 2 passed", result.stdout)
+
+
+GARBAGE = """
+import asyncio, gc, socket, pytest, redis
+
+@pytest.fixture
+def port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener.getsockname()[1]
+
+def test_client_library(port):
+    connection = redis.Connection("127.0.0.1", port, redis_connect_func=lambda _: None)
+    connection.cycle = connection
+    gc.collect(0)  # now the collector meets the socket before the connection that would close it
+    connection.connect()
+
+async def leak(port):
+    cycle = [await asyncio.open_connection("127.0.0.1", port)]
+    cycle.append(cycle)
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_allowed_leak(port):
+    asyncio.run(leak(port))
+
+def test_leak(port):
+    asyncio.run(leak(port))
+
+def test_later():
+    gc.collect()
+"""
+
+
+@pytest.mark.parametrize(("name", "status"), [("client_library", 0), ("allowed_leak", 0), ("leak", 1)])
+def test_only_a_real_leak_fails_the_run(root, tmp_path, name, status):
+    file = tmp_path / "test_garbage.py"
+    file.write_text(GARBAGE)
+    command = [sys.executable, "-m", "pytest", "-c", "pyproject.toml", "-p", "tests.conftest"]
+    command += [f"{file}::test_{name}", f"{file}::test_later"]
+    result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert (result.returncode, "unclosed" in result.stdout) == (status, bool(status)), result.stdout
