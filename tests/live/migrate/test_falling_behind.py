@@ -1,5 +1,6 @@
 """A cut-over by copy ends although applications write faster than the old server can be read."""
 
+import re
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -96,4 +97,38 @@ def test_slow_answers_are_not_taken_for_writes(empty, tmp_path):
         migrate(empty, f"127.0.0.1:{port}")
         cut_over_after(empty, lambda: delays.extend([3.2, 3.2]))
         assert not delays
+        assert_equal(old, empty)
+
+
+@long
+def test_writes_that_are_too_fast_from_the_start_are_chased_only_once(empty, tmp_path):
+    service = Service(dict.fromkeys(REPLICATION, "-ERR unknown command"), passes_messages=True)
+    with running(OLD, tmp_path) as old:
+        writer = FasterWriter(fill(old))
+        writer.read_seconds = 0.1
+        with proxy(replace(service, on_request=writer.on_request), old.port) as port:
+            migrate(empty, f"127.0.0.1:{port}")
+            writer.write(2)
+            with at_terminal(empty.run, "migrate", "--cut-over") as screen:
+                screen.expect("yes/no")
+                writer.read_seconds, before = 0, writer.count
+                screen.press("yes\n")
+                status, text = screen.finish(), " ".join(screen.text.split())
+        assert (status, writer.count) == (0, before), text
+        assert re.search(r"write faster than Redkeep copies.* about \d+ s now", text)
+        assert_equal(old, empty)
+
+
+@long
+def test_a_long_round_shows_the_keys_that_are_left(empty, tmp_path):
+    def delay(words):
+        if words[0].upper() == b"TYPE" and words[1].startswith(b"late:"):
+            time.sleep(0.004)
+
+    service = Service(dict.fromkeys(REPLICATION, "-ERR unknown command"), passes_messages=True)
+    with running(OLD, tmp_path) as old, proxy(replace(service, on_request=delay), old.port) as port:
+        client = fill(old)
+        migrate(empty, f"127.0.0.1:{port}")
+        text = cut_over_after(empty, lambda: client.mset({f"late:{n}": n for n in range(2000)}))
+        assert "changed keys left to copy or compare: " in text
         assert_equal(old, empty)

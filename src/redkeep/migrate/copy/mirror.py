@@ -25,7 +25,7 @@ from redkeep.migrate.control import kept_alive
 from redkeep.migrate.copy.changes import ChangeFeed, MissedChanges, watch_changes
 from redkeep.migrate.copy.verify import compare_all, copy_again, diff_keys
 from redkeep.model.advice import Run
-from redkeep.model.events import Emit, Note
+from redkeep.model.events import Emit, Note, Waiting
 from redkeep.planning.migration.facts import TIMES_IN_COPY
 
 #: Opens new connections to the primaries of one side.
@@ -37,6 +37,8 @@ _MAX_PASSES = 2
 _MAX_LAST_ROUNDS = 5
 #: Rounds that catch up end when one is this short, or has more than this share of the duration of the one before.
 _SHORT_ROUND_SECONDS, _SHRINKING = 0.05, 0.7
+#: A round that takes this long shows its progress. It falls behind if it has this many times the keys of the one before.
+_LONG_ROUND_SECONDS, _GROWING = 1.0, 1.1
 #: Between two rounds in the background. A key that is written many times meanwhile is copied once.
 _REST_SECONDS = 0.2
 #: Without PEXPIRETIME, an expiry is known only this exactly.
@@ -49,7 +51,7 @@ class Update(NamedTuple):
     result: CompareResult
     #: how long it would take to make the sides equal if writes stopped now
     seconds: float
-    #: whether the last round had to copy more keys than the one before
+    #: whether the last round was long, and had to copy more keys than the one before
     falls_behind: bool = False
 
 
@@ -290,8 +292,9 @@ class Mirror:
             differences = await self._round()
             seconds = time.monotonic() - started
             if seconds < _SHORT_ROUND_SECONDS or seconds > before * _SHRINKING:
+                grew = seconds >= _LONG_ROUND_SECONDS and len(self._suspects) > copied_before * _GROWING
                 # The last copy needs one round to copy, and one to compare.
-                return Update(self._result(differences), 2 * seconds, len(self._suspects) > copied_before)
+                return Update(self._result(differences), 2 * seconds, grew)
             before = seconds
 
     def _result(self, differences: list[Difference]) -> CompareResult:
@@ -327,10 +330,17 @@ class Mirror:
         return differences
 
     def _batches(self, names: Collection[bytes]) -> Iterator[tuple[Primary, list[bytes]]]:
-        keys = list(names)
+        keys, left, started, seconds = list(names), len(names), time.monotonic(), 0.0
         for node, indexes in self.source.by_node(keys):
             for first in range(0, len(indexes), BATCH_KEYS):
-                yield node, [keys[i] for i in indexes[first : first + BATCH_KEYS]]
+                if (seconds := time.monotonic() - started) >= _LONG_ROUND_SECONDS:
+                    text = tr("changed keys left to copy or compare: {count:,}", count=left)
+                    self._emit(Waiting(id(self), text, seconds))
+                batch = [keys[i] for i in indexes[first : first + BATCH_KEYS]]
+                yield node, batch
+                left -= len(batch)
+        if seconds >= _LONG_ROUND_SECONDS:
+            self._emit(Waiting(id(self)))
 
     async def _repair(self, node: Primary, keys: list[bytes], *, small_only: bool) -> list[Difference]:
         """Copies those keys that differ. Returns them, except those that have just expired or were deleted."""

@@ -125,31 +125,36 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
             "the old server refuses writes already. If another migration did that, its deployment has the newer keys"
         )
         sides.emit(Note(tr("warning: {text}", text=text)))
-    falls_behind = False
+    repeated = False
     while True:
+        asked = time.monotonic()
         await _confirm(sides, fence, copied)
+        # After a late first answer, the estimate is out of date, and the rush of writes might be over.
+        decided = repeated or time.monotonic() - asked < copied["seconds"]
         await check_still_primary(sides)  # the question might have waited for long
         if fence.blocks == "none":
             await refuse_steady_writes(sides.old_primaries)
         await refuse_lost_keys(sides, target)
-        if falls_behind or not copied["follows"]:
-            return fence
+        if (decided and copied["falls_behind"]) or not copied["follows"]:
+            return fence  # more rounds would not make the pause shorter
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
         copied = await work.run("copy", follow_below=limit)
         if copied["seconds"] < limit:
             await check_still_primary(sides)  # this can have been another comparison of all keys
             return fence
-        # Then more rounds would only make the pause longer.
-        if falls_behind := copied["falls_behind"]:
-            text = tr(
-                "applications write faster than Redkeep copies, so the last copy takes longer the later it starts"
-            )
-            sides.emit(Note(tr("warning: {text}", text=text)))
+        repeated = True
 
 
 async def _confirm(sides: Sides, fence: Fence, copied: Json) -> None:
     seconds = await pause_seconds(sides, copied) + (0 if fence.blocks == "all" else QUIET_SECONDS)
     seconds = max(1, round(seconds))
+    if copied["falls_behind"]:
+        text = tr(
+            "applications write faster than Redkeep copies, so the last copy takes about {seconds} s now, and longer "
+            "the later it starts",
+            seconds=seconds,
+        )
+        sides.emit(Note(tr("warning: {text}", text=text)))
     detail = tr("Writes fail for about {seconds} s, until the last changes are copied.", seconds=seconds)
     changes = [tr("they cannot return to the old server, which does not get their new writes")]
     if fence.blocks != "all":
