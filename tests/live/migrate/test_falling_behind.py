@@ -116,11 +116,12 @@ def test_writes_that_are_too_fast_from_the_start_are_chased_only_once(empty, tmp
                 status, text = screen.finish(), " ".join(screen.text.split())
         assert (status, writer.count) == (0, before), text
         assert re.search(r"write faster than Redkeep copies.* about \d+ s now", text)
+        assert "Writes stop now" in text
         assert_equal(old, empty)
 
 
 @long
-def test_a_long_round_shows_the_keys_that_are_left(empty, tmp_path):
+def test_a_long_round_shows_its_progress(empty, tmp_path):
     def delay(words):
         if words[0].upper() == b"TYPE" and words[1].startswith(b"late:"):
             time.sleep(0.004)
@@ -130,5 +131,5 @@ def test_a_long_round_shows_the_keys_that_are_left(empty, tmp_path):
         client = fill(old)
         migrate(empty, f"127.0.0.1:{port}")
         text = cut_over_after(empty, lambda: client.mset({f"late:{n}": n for n in range(2000)}))
-        assert "changed keys left to copy or compare: " in text
+        assert re.search(r"changed keys, round 1: [\d,]+ of 2,000", text)
         assert_equal(old, empty)

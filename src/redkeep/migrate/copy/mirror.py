@@ -82,6 +82,7 @@ class Mirror:
         #: the changes of the source and of the target; empty unless a pass has begun and nothing was missed since
         self._feeds: list[ChangeFeed] = []
         self._passes_left = _MAX_PASSES
+        self._shown_rounds = 0
         #: the names that the next round compares
         self._suspects: set[bytes] = set()
         #: the names of changed large keys, which rounds in the background leave alone
@@ -330,16 +331,22 @@ class Mirror:
         return differences
 
     def _batches(self, names: Collection[bytes]) -> Iterator[tuple[Primary, list[bytes]]]:
-        keys, left, started, seconds = list(names), len(names), time.monotonic(), 0.0
+        keys, done, started, seconds = list(names), 0, time.monotonic(), 0.0
         for node, indexes in self.source.by_node(keys):
             for first in range(0, len(indexes), BATCH_KEYS):
                 if (seconds := time.monotonic() - started) >= _LONG_ROUND_SECONDS:
-                    text = tr("changed keys left to copy or compare: {count:,}", count=left)
+                    text = tr(
+                        "changed keys, round {number}: {done:,} of {total:,}",
+                        number=self._shown_rounds + 1,
+                        done=done,
+                        total=len(keys),
+                    )
                     self._emit(Waiting(id(self), text, seconds))
                 batch = [keys[i] for i in indexes[first : first + BATCH_KEYS]]
                 yield node, batch
-                left -= len(batch)
+                done += len(batch)
         if seconds >= _LONG_ROUND_SECONDS:
+            self._shown_rounds += 1
             self._emit(Waiting(id(self)))
 
     async def _repair(self, node: Primary, keys: list[bytes], *, small_only: bool) -> list[Difference]:

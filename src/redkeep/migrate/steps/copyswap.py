@@ -136,13 +136,16 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
             await refuse_steady_writes(sides.old_primaries)
         await refuse_lost_keys(sides, target)
         if (decided and copied["falls_behind"]) or not copied["follows"]:
-            return fence  # more rounds would not make the pause shorter
+            break  # more rounds would not make the pause shorter
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
         copied = await work.run("copy", follow_below=limit)
         if copied["seconds"] < limit:
             await check_still_primary(sides)  # this can have been another comparison of all keys
-            return fence
+            break
         repeated = True
+    if fence.blocks == "all" and copied["seconds"] >= 1:  # with --yes, no question has said so
+        sides.emit(Note(tr("Writes stop now, for about {seconds:.0f} s.", seconds=copied["seconds"])))
+    return fence
 
 
 async def _confirm(sides: Sides, fence: Fence, copied: Json) -> None:
