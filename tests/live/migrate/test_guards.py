@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -150,7 +151,9 @@ def test_scripts_write_again_after_a_killed_cut_over(empty: Site, version: str, 
 
         command = empty.run.argv("migrate", "--cut-over", "--yes", "--applications-ready")
         with subprocess.Popen(command, cwd=empty.run.folder, env=empty.run.variables()) as process:
-            until(scripts_are_refused, seconds=30)
+            while not scripts_are_refused():  # the pause can be shorter than a rest of ``until``
+                assert process.poll() is None
+                time.sleep(0.002)
             process.kill()
         until(lambda: client.set("late", 1) and not scripts_are_refused())
         migrate(empty, "--cancel")
