@@ -160,12 +160,8 @@ def _serve(requests: socket.socket) -> None:
 def _do_lazy_work() -> None:
     """Each command would repeat this, and it does not depend on the environment."""
     from redkeep import hostscripts
-    from redkeep.model import values
     from tests import advice
 
-    for cls in values.Value.__subclasses__():
-        if cls.__init__ is values._lazy_init and cls.__annotations__ and cls.__bases__ == (values.Value,):
-            values._set_up(cls)
     folder = Path(hostscripts.__file__).parent
     for file in folder.rglob("*.sh"):
         hostscripts.script(str(file.relative_to(folder).with_suffix("")).removesuffix("/main"))

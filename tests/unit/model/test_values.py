@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import pickle
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import FrozenInstanceError, field, fields, replace
 
 import pytest
@@ -58,13 +57,18 @@ def test_values_are_immutable() -> None:
         Point(1, w=2)  # type: ignore[call-arg]
 
 
-def test_several_threads_can_create_the_first_instances_of_a_class() -> None:
-    for _ in range(20):
+def test_values_have_all_features_of_dataclasses() -> None:
+    class Empty(Value):
+        pass
 
-        class Fresh(Value):
-            number: int
-            double: int = 0
+    class Positive(Value):
+        number: int
 
-        with ThreadPoolExecutor(8) as pool:
-            instances = list(pool.map(Fresh, range(8)))
-        assert [value.number for value in instances] == list(range(8))
+        def __post_init__(self) -> None:
+            if self.number <= 0:
+                raise ValueError("not positive")
+
+    assert [f.name for f in fields(Positive)] == ["number"]
+    assert Empty() == Empty()
+    with pytest.raises(ValueError, match="not positive"):
+        Positive(0)
