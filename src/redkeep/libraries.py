@@ -16,10 +16,10 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 
 #: Module -> the package that provides it. Other modules get no install command: their name may be a stranger's on PyPI.
-_PACKAGES = {"pydantic_core": "pydantic-core", "rattler": "py-rattler", "yaml": "pyyaml", "yara": "yara-python"} | {
+_PACKAGES = {"rattler": "py-rattler", "yaml": "pyyaml", "yara": "yara-python"} | {
     name: name
     for name in (
-        "apprise", "asyncssh", "bcrypt", "crossplane", "cryptography", "dateparser", "hiredis", "pymysql",
+        "apprise", "asyncssh", "bcrypt", "crossplane", "cryptography", "dateparser", "hiredis", "pydantic", "pymysql",
         "redis", "rich", "starlette", "typer", "uvicorn",
     )
 }  # fmt: skip

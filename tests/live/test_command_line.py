@@ -85,7 +85,7 @@ def test_help_imports_no_slow_library(tmp_path: Path) -> None:
     code = (
         "import sys\nfrom redkeep.cli.main import main\n"
         "try: main(['--help'])\n"
-        "finally: print([m for m in ('asyncio', 'pydantic_core', 'rich', 'asyncssh', 'yaml', 'redis') if m in sys.modules],"
+        "finally: print([m for m in ('asyncio', 'pydantic', 'rich', 'asyncssh', 'yaml', 'redis') if m in sys.modules],"
         " file=sys.stderr)"
     )
     assert redkeep(cwd=tmp_path, code=code).stderr == "[]\n"

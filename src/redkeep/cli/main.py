@@ -37,6 +37,8 @@ def main(argv: list[str] | None = None) -> None:
         warnings.simplefilter("ignore")
     # Collect garbage less often. By default, collecting takes 8% of the startup time, and frees almost nothing.
     gc.set_threshold(100_000, 20, 20)
+    # Pydantic's search for plugins takes 10 ms.
+    os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     try:
         status = _run_command(arguments or ["--help"])
     except OutputClosed:

@@ -2,7 +2,7 @@
 
 ``redkeep watch`` runs for months and should need little memory. So it leaves rare work that needs much memory to
 subprocesses: reading the deployment file, observing all nodes, ``redkeep check`` and ``redkeep log``. Above all, it
-must not import pydantic-core.
+must not import pydantic (13 MB).
 """
 
 from __future__ import annotations

@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.hosts import HostSpec
-from redkeep.model.deploymentfile.jsonschema import json_schema
-from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.load import json_schema, load
 from redkeep.model.deploymentfile.sections import EngineSpec, Passwords, SecretSource, Suppression
 from redkeep.model.deploymentfile.spec import Spec
 

@@ -273,7 +273,7 @@ def test_watch_does_not_import_pydantic() -> None:
         "sys, redkeep.cli.commands.watch, redkeep.hosts.ssh, redkeep.watch.monitor, redkeep.watch.webserver"
     )
     subprocess.run(
-        [sys.executable, "-c", f"import {modules}; assert 'pydantic_core' not in sys.modules"], check=True
+        [sys.executable, "-c", f"import {modules}; assert 'pydantic' not in sys.modules"], check=True
     )
 
 

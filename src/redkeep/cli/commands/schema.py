@@ -11,6 +11,6 @@ def schema(json: JsonOption = False) -> None:
 
     Example: redkeep schema > redkeep.schema.json
     """
-    from redkeep.model.deploymentfile.jsonschema import json_schema
+    from redkeep.model.deploymentfile.load import json_schema
 
     out_json(json_schema())

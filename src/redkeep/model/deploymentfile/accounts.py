@@ -10,10 +10,11 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import Annotated, Any
 
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr
+
 from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import DEFAULT_RULES, DEFAULT_RULES_BEFORE_7, Application
-from redkeep.model.deploymentfile.keytypes import After, Before, Limits, key
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import SecretSource
 from redkeep.model.deploymentfile.yamltext import Problem
@@ -82,24 +83,26 @@ def _check_hash(value: str) -> str:
     return value.lower()
 
 
-Patterns = Annotated[tuple[Annotated[str, After(check_pattern)], ...], After(_without_repeats)]
+Patterns = Annotated[
+    tuple[Annotated[StrictStr, AfterValidator(check_pattern)], ...], AfterValidator(_without_repeats)
+]
 
 
 class Account(Application):
     """A user for one application, with its own password. Without any key, it has the rights of the user default."""
 
-    read_only: bool = key(default=False, description="true: it can neither write nor publish.")
-    keys: Patterns = key(default=EVERYTHING, description='Patterns of its keys: "shop:*". Default: all.')
-    channels: Patterns | None = key(
+    read_only: StrictBool = Field(default=False, description="true: it can neither write nor publish.")
+    keys: Patterns = Field(default=EVERYTHING, description='Patterns of its keys: "shop:*". Default: all.')
+    channels: Patterns | None = Field(
         default=None, description="Patterns of its Pub/Sub channels. Default: the patterns of its keys."
     )
-    database: Annotated[int, Limits(ge=0)] | None = key(
+    database: Annotated[StrictInt, Field(ge=0)] | None = Field(
         default=None, description="The only database that it can use. Needs Valkey 9.1 or later."
     )
-    password: SecretSource | None = key(
+    password: SecretSource | None = Field(
         default=None, description="Where its password comes from. Default: Redkeep generates one."
     )
-    password_sha256: tuple[Annotated[str, After(_check_hash)], ...] = key(
+    password_sha256: tuple[Annotated[StrictStr, AfterValidator(_check_hash)], ...] = Field(
         default=(), description="SHA-256 of further passwords that work, such as those of an old server."
     )
 
@@ -174,5 +177,5 @@ def _empty_if_none(value: Any) -> Any:
     return {} if value is None else value
 
 
-AccountName = Annotated[str, After(check_name)]
-AccountSection = Annotated[Account, Before(_empty_if_none)]
+AccountName = Annotated[StrictStr, AfterValidator(check_name)]
+AccountSection = Annotated[Account, BeforeValidator(_empty_if_none)]

@@ -11,11 +11,13 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Annotated
 
+from pydantic import AfterValidator, Field, StrictBool, StrictStr, model_validator
+
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.commands import allowed_commands, command_categories, commands_in
-from redkeep.model.deploymentfile.keytypes import After, SpecModel, key
+from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_mean
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine import Capability, Engine
@@ -58,7 +60,7 @@ def _acl_name(word: str) -> str:
     return name
 
 
-AclNames = tuple[Annotated[str, After(_acl_name)], ...]
+AclNames = tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...]
 
 
 class Application(SpecModel):
@@ -66,13 +68,15 @@ class Application(SpecModel):
     its command, a command over its category.
     """
 
-    allow: AclNames = key(default=(), description="Additional commands to allow: client|kill, slowlog.")
-    deny: AclNames = key(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
-    enabled: bool = key(default=True, description="false: no client can log in as this user.")
+    allow: AclNames = Field(default=(), description="Additional commands to allow: client|kill, slowlog.")
+    deny: AclNames = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
+    enabled: StrictBool = Field(default=True, description="false: no client can log in as this user.")
 
-    def _check(self, data: object) -> None:
+    @model_validator(mode="after")
+    def _check(self) -> Application:
         if problems := [*self._problems()]:
             raise Conflicts(problems)
+        return self
 
     def _problems(self) -> Iterable[Problem]:
         yield from self._allow_problems()

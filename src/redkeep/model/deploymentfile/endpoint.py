@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from typing import Annotated, Any
 
+from pydantic import Field, StrictInt, model_validator
+
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.hosts import LOCAL, Fingerprint, IpAddress, Name, SshTarget
-from redkeep.model.deploymentfile.keytypes import Limits, SpecModel, key
+from redkeep.model.deploymentfile.hosts import LOCAL, Fingerprint, IpAddress, Name, SpecModel, SshTarget
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.topology import Address
 
@@ -15,21 +16,22 @@ from redkeep.model.topology import Address
 class ApplicationHost(SpecModel):
     """A machine that runs applications. A name alone is one of the deployment's `hosts`, or `local` for this machine."""
 
-    name: Name = key(description="Name of the host in plans and logs.")
-    ssh: SshTarget | None = key(
+    name: Name = Field(description="Name of the host in plans and logs.")
+    ssh: SshTarget | None = Field(
         default=None,
         description="Where to log in. Default: as the host of this name under `hosts`, or else the name.",
     )
-    public: IpAddress | None = key(
+    public: IpAddress | None = Field(
         default=None,
         description="The address from which it reaches the internet, for `allow_from`. Default: the address in `ssh`.",
     )
-    fingerprint: Fingerprint | None = key(
+    fingerprint: Fingerprint | None = Field(
         default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
     )
 
+    @model_validator(mode="before")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
+    def _from_name(cls, data: Any) -> Any:
         if not isinstance(data, str):
             return data
         if re.search("[@.:]", data):
@@ -43,13 +45,16 @@ class ApplicationHost(SpecModel):
 class EndpointSpec(SpecModel):
     """A proxy on each application host, which leads to the current primary."""
 
-    port: Annotated[int, Limits(ge=1024, le=65535)] = key(
+    port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
         default=6379, description="The port at 127.0.0.1 to which applications connect."
     )
-    hosts: tuple[ApplicationHost, ...] = key(description="The machines that run applications.")
+    hosts: tuple[ApplicationHost, ...] = Field(description="The machines that run applications.")
 
+    @model_validator(mode="before")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
+    def _fill_defaults(cls, data: Any) -> Any:
+        if isinstance(data, cls):
+            return data
         if not isinstance(data, dict) or not data.keys() - {"port"}:
             raise BadValue(
                 tr("the endpoint needs the hosts on which the applications run"),

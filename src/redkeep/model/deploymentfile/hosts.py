@@ -7,8 +7,9 @@ import re
 from collections.abc import Iterable
 from typing import Annotated, Any
 
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
+
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.keytypes import After, Before, SpecModel, key
 from redkeep.model.deploymentfile.problems import BadValue
 
 LOCAL = "local"
@@ -20,6 +21,12 @@ _SSH = re.compile(
     r"(?::(?P<port>\d{1,5}))?",
     re.ASCII,
 )
+
+
+class SpecModel(BaseModel):
+    """Base class of all sections of the deployment file: immutable, and rejects unknown keys."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
 
 
 def _safe_name(value: str) -> str:
@@ -97,7 +104,7 @@ def _data_dir(value: str) -> str:
     return path
 
 
-def _matching(pattern: str, what: str, example: str) -> After:
+def _matching(pattern: str, what: str, example: str) -> AfterValidator:
     """Returns a validator for a regular expression. ``what`` and ``example`` are used in its error message."""
     compiled = re.compile(pattern, re.ASCII)
 
@@ -109,7 +116,7 @@ def _matching(pattern: str, what: str, example: str) -> After:
             )
         return value
 
-    return After(check)
+    return AfterValidator(check)
 
 
 def _number_to_text(value: Any) -> Any:
@@ -117,60 +124,63 @@ def _number_to_text(value: Any) -> Any:
     return str(value) if isinstance(value, int) and not isinstance(value, bool) else value
 
 
-Name = Annotated[str, After(_safe_name, f"^{_NAME.pattern}$")]
-Text = Annotated[str, Before(_number_to_text)]
-DataDirPath = Annotated[str, After(_data_dir)]
-SshTarget = Annotated[str, After(_ssh_target)]
-IpAddress = Annotated[str, After(_ip_address)]
+Name = Annotated[
+    StrictStr, AfterValidator(_safe_name), Field(json_schema_extra={"pattern": f"^{_NAME.pattern}$"})
+]
+Text = Annotated[StrictStr, BeforeValidator(_number_to_text)]
+DataDirPath = Annotated[StrictStr, AfterValidator(_data_dir)]
+SshTarget = Annotated[StrictStr, AfterValidator(_ssh_target)]
+IpAddress = Annotated[StrictStr, AfterValidator(_ip_address)]
 Zone = Annotated[
     Text,
     _matching(r"[\w.-]+(/[\w.-]+)?", tr("a zone"), tr("aliyun/sz-a: cloud or region, then the zone in it")),
 ]
 Network = Annotated[Text, _matching(r"[\w.:/-]+", tr("the name of a network"), "aliyun-vpc1")]
 Fingerprint = Annotated[
-    str,
+    StrictStr,
     _matching(
         r"SHA256:[A-Za-z0-9+/]{43}=?",
         tr("a fingerprint"),
         tr("the output of ssh-keygen -l: SHA256:<43 characters>"),
     ),
-    After(lambda value: value.rstrip("=")),  # OpenSSH omits the padding, other tools keep it
+    AfterValidator(lambda value: value.rstrip("=")),  # OpenSSH omits the padding, other tools keep it
 ]
 
 
 class HostSpec(SpecModel):
     """A machine that runs servers. Write ``local`` for this machine."""
 
-    name: Name = key(description="Name of the host in plans, logs and other keys of this file.")
-    ssh: SshTarget = key(
+    name: Name = Field(description="Name of the host in plans, logs and other keys of this file.")
+    ssh: SshTarget = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )
-    private: IpAddress | None = key(
+    private: IpAddress | None = Field(
         default=None, description="IP address inside the host's network. Default: detected on the host."
     )
-    public: IpAddress | None = key(
+    public: IpAddress | None = Field(
         default=None, description="Public IP address. Required if the file sets `clients: public`."
     )
-    zone: Zone | None = key(
+    zone: Zone | None = Field(
         default=None,
         description="Written as cloud/zone. Hosts of one zone may fail together, so Redkeep puts a primary and its "
         "replicas in different zones where possible.",
     )
-    network: Network | None = key(
+    network: Network | None = Field(
         default=None,
         description="Hosts of one network reach each other by private addresses. Default: the part of `zone` before the "
         "slash; without `zone`, the /16 (IPv6: /48) of the private address.",
     )
-    fingerprint: Fingerprint | None = key(
+    fingerprint: Fingerprint | None = Field(
         default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
     )
-    data_dir: DataDirPath | None = key(
+    data_dir: DataDirPath | None = Field(
         default=None, description="Replaces the deployment's `data_dir` on this host."
     )
 
+    @model_validator(mode="before")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
+    def _fill_defaults(cls, data: Any) -> Any:
         if data == LOCAL:
             return {"name": LOCAL, "ssh": LOCAL}
         if isinstance(data, str):

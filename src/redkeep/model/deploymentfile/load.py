@@ -1,4 +1,4 @@
-"""Loads a deployment file into a ``Spec``."""
+"""Loads a deployment file into a ``Spec``, and provides the file's JSON Schema."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, get_args
 
-from pydantic_core import ValidationError
+from pydantic import BaseModel, ValidationError
 
 from redkeep.errors import SpecError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.checks import conflicts
-from redkeep.model.deploymentfile.keytypes import is_section
+from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.problems import problems_of
 from redkeep.model.deploymentfile.punctuation import TAB_WIDTHS, key_name, tidy
 from redkeep.model.deploymentfile.spec import Spec
@@ -26,13 +26,13 @@ def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str
 
     Paths have no list indexes: ``hosts``, ``backup.keep``, or an empty string for the top level.
     """
-    if not is_section(annotation):
+    if not (isinstance(annotation, type) and issubclass(annotation, BaseModel)):
         for inner in get_args(annotation):  # look inside types such as ``tuple[HostSpec, ...]``
             yield from _known_keys(inner, path)
         return
     yield path, list(annotation.model_fields)
-    for name, kind in annotation.model_fields.items():
-        yield from _known_keys(kind, f"{path}.{name}".strip("."))
+    for name, field in annotation.model_fields.items():
+        yield from _known_keys(field.annotation, f"{path}.{name}".strip("."))
 
 
 def load(text: str, filename: str = "redkeep.yaml") -> Spec:
@@ -100,3 +100,12 @@ def _validate(document: Document) -> tuple[Spec, Document]:
     if problems:
         raise document.error(problems)
     return spec, document
+
+
+def json_schema() -> dict[str, Any]:
+    schema = Spec.model_json_schema(mode="validation")
+    schema["properties"]["hosts"]["items"] = {"anyOf": [{"$ref": "#/$defs/HostSpec"}, {"const": LOCAL}]}
+    schema["patternProperties"] = {"^x-": {"description": "Ignored. A place for YAML anchors."}}
+    schema["title"] = "Redkeep deployment file"
+    schema["description"] = "What to deploy, and on which hosts."
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **schema}

@@ -7,9 +7,10 @@ import re
 from contextlib import suppress
 from typing import Annotated, Any, Literal
 
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
+
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.hosts import Text
-from redkeep.model.deploymentfile.keytypes import After, Before, Limits, SpecModel, key
+from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
 from redkeep.model.risks import RISK_NAMES
@@ -98,7 +99,7 @@ def _validate_variable(value: str) -> str:
     return value
 
 
-Variable = Annotated[str, After(_validate_variable)]
+Variable = Annotated[StrictStr, AfterValidator(_validate_variable)]
 
 
 def _validate_version(value: str) -> str:
@@ -121,29 +122,29 @@ def _validate_sha256(value: str) -> str:
 class EngineSpec(SpecModel):
     """The server software, and where it comes from."""
 
-    flavor: Flavor = key(description="redis or valkey.")
-    source: Source = key(
+    flavor: Flavor = Field(description="redis or valkey.")
+    source: Source = Field(
         description="bundled: downloaded by Redkeep and copied to the hosts; package: from the distribution; tarball: "
         "built from the official source archive of `version`, or from the archive at `path`; binary: the server program "
         "at `path`. Default: redkeep plan chooses."
     )
-    version: Annotated[Text, After(_validate_version)] | None = key(
+    version: Annotated[Text, AfterValidator(_validate_version)] | None = Field(
         default=None,
         description="The version to install. Without `source`, a version that neither a package nor a bundled server "
         "has is built from the official source archive. Default: the version that the source offers.",
     )
-    path: Annotated[str, Limits(min_length=1)] | None = key(
+    path: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
         description="tarball: a source archive, relative to this file; binary: the server program's absolute "
         "path on the hosts (on the host `local`, it may also be relative to this file).",
     )
     # These two are excluded from the digest of the applied file (state/unfinished.py): they do not change the servers.
-    run_tests: bool = key(
+    run_tests: StrictBool = Field(
         default=False,
         exclude=True,
         description="tarball: run the test suite of the sources after each build, and install only if it passes.",
     )
-    sha256: Annotated[Text, After(_validate_sha256)] | None = key(
+    sha256: Annotated[Text, AfterValidator(_validate_sha256)] | None = Field(
         default=None,
         exclude=True,
         description="The SHA-256 of the official source archive of `version`. Default: read from the makers' list.",
@@ -153,14 +154,17 @@ class EngineSpec(SpecModel):
 class SecretSource(SpecModel):
     """The source of a password: either `env` or `command`."""
 
-    env: Variable | None = key(default=None, description="The environment variable that holds the password.")
-    command: Annotated[str, Limits(min_length=1)] | None = key(
+    env: Variable | None = Field(
+        default=None, description="The environment variable that holds the password."
+    )
+    command: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
         description="A command that prints the password, run by the shell on the operator's computer.",
     )
 
+    @model_validator(mode="before")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
+    def _exactly_one(cls, data: Any) -> Any:
         if isinstance(data, dict) and (data.get("env") is None) != (data.get("command") is None):
             return data
         if isinstance(data, dict) and set(data) - {"env", "command"}:
@@ -173,9 +177,9 @@ class SecretSource(SpecModel):
 class Passwords(SpecModel):
     """Sources of passwords. The first apply generates all other passwords, and stores them on the hosts and in .redkeep/."""
 
-    app: SecretSource | None = key(default=None, description="Password of applications (user default).")
-    admin: SecretSource | None = key(default=None, description="Password of Redkeep's admin user.")
-    replication: SecretSource | None = key(
+    app: SecretSource | None = Field(default=None, description="Password of applications (user default).")
+    admin: SecretSource | None = Field(default=None, description="Password of Redkeep's admin user.")
+    replication: SecretSource | None = Field(
         default=None, description="Password for replication between the servers."
     )
 
@@ -183,9 +187,9 @@ class Passwords(SpecModel):
 class Suppression(SpecModel):
     """A finding of redkeep check that you accept."""
 
-    rule: Annotated[str, Limits(min_length=1)] = key(description="The rule's name, as check prints it.")
-    subject: Text = key(default="*", description="What the finding is about; * matches everything.")
-    because: Annotated[str, Limits(min_length=1)] = key(description="Why you accept the finding.")
+    rule: StrictStr = Field(min_length=1, description="The rule's name, as check prints it.")
+    subject: Text = Field(default="*", description="What the finding is about; * matches everything.")
+    because: StrictStr = Field(min_length=1, description="Why you accept the finding.")
 
 
 #: A backup location: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, sftp:USER@HOST:PORT:/PATH, or /PATH.
@@ -230,26 +234,26 @@ def _parse_interval(value: Any) -> Any:
 class Keep(SpecModel):
     """How long to keep the newest backup of each hour, of each day and of each week."""
 
-    hourly: Annotated[int, Limits(ge=0, le=10_000)] = key(default=24, description="Number of hours.")
-    daily: Annotated[int, Limits(ge=0, le=10_000)] = key(
+    hourly: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(default=24, description="Number of hours.")
+    daily: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(
         default=7, description="Number of days. Every write in this period is kept too."
     )
-    weekly: Annotated[int, Limits(ge=1, le=10_000)] = key(default=5, description="Number of weeks.")
+    weekly: Annotated[StrictInt, Field(ge=1, le=10_000)] = Field(default=5, description="Number of weeks.")
 
 
 class BackupSpec(SpecModel):
     """Where backups go. They are encrypted with a key of the deployment, which `redkeep backup key` shows."""
 
-    to: Annotated[str, After(_validate_backup_location)] = key(
+    to: Annotated[StrictStr, AfterValidator(_validate_backup_location)] = Field(
         description="s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
         "hosts share."
     )
-    every: Annotated[int, Before(_parse_interval, written_as=str)] | None = key(
+    every: Annotated[int, BeforeValidator(_parse_interval, json_schema_input_type=str)] | None = Field(
         default=None,
         description="Interval of scheduled backups, 10m to 7d. Default: none; use redkeep backup now.",
     )
-    keep: Keep = key(default=Keep(), description="Which scheduled backups to keep.")
-    environment: tuple[Variable, ...] = key(
+    keep: Keep = Field(default=Keep(), description="Which scheduled backups to keep.")
+    environment: tuple[Variable, ...] = Field(
         default=(),
         description="Environment variables with the backup store's credentials, such as AWS_ACCESS_KEY_ID. Their "
         "values are stored on the hosts, readable by root only.",
@@ -259,10 +263,11 @@ class BackupSpec(SpecModel):
 class AlertUrl(SpecModel):
     """A URL that redkeep watch uses. It usually contains a token, so it is read from the environment."""
 
-    env: Variable = key(description="The environment variable that holds the URL.")
+    env: Variable = Field(description="The environment variable that holds the URL.")
 
+    @model_validator(mode="before")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
+    def _refuse_plain_url(cls, data: Any) -> Any:
         if isinstance(data, str):
             raise BadValue(tr("a URL with a token must not be written in this file"), tr("write {env: NAME}"))
         return data
@@ -271,12 +276,12 @@ class AlertUrl(SpecModel):
 class AlertsSpec(SpecModel):
     """Recipients of the alerts from redkeep watch."""
 
-    to: tuple[AlertUrl, ...] = key(
+    to: tuple[AlertUrl, ...] = Field(
         default=(), description="Apprise URLs: DingTalk, WeCom, Feishu, Slack, mail and others."
     )
-    heartbeat: AlertUrl | None = key(
+    heartbeat: AlertUrl | None = Field(
         default=None,
         description="A URL that redkeep watch requests every minute. A service such as healthchecks.io tells you when "
         "the requests stop.",
     )
-    language: Literal["en", "zh"] = key(default="en", description="Language of the alerts.")
+    language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")

@@ -5,15 +5,16 @@ sections.py and hosts.py have the nested sections. checks.py checks keys against
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.model.deploymentfile import managedsettings, sections
 from redkeep.model.deploymentfile.accounts import AccountName, AccountSection
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.endpoint import EndpointSpec
-from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name
-from redkeep.model.deploymentfile.keytypes import After, Before, Limits, SpecModel, key
+from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.risks import ACCEPTED_BY_TRUE, RiskName
@@ -34,147 +35,160 @@ Eviction = Literal[
 ]
 
 
+def _without_default(schema: dict[str, Any]) -> None:
+    """Hides a default from the JSON Schema because it depends on other keys. The field's description explains it."""
+    schema.pop("default", None)
+
+
 class Spec(SpecModel):
     """A deployment, with every default filled in."""
 
-    name: Name = key(default="main", description="Name of the deployment; used in folder and service names.")
-    mode: Mode = key(
+    name: Name = Field(
+        default="main", description="Name of the deployment; used in folder and service names."
+    )
+    mode: Mode = Field(
         description="standalone: one primary and optional replicas, no automatic failover; sentinel: one primary, "
         "its replicas, and Sentinels that promote a replica if the primary fails; "
         "cluster: several primaries that share the keys."
     )
-    engine: EngineSpec = key(
+    engine: EngineSpec = Field(
         default=EngineSpec(flavor="redis", source="package"),
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="The server software. Default: the first apply chooses a supported package, else a bundled "
         "server, else a build from source; on the host `local`, the bundled valkey.",
     )
-    shards: Annotated[int, Limits(ge=1, le=1000)] = key(
+    shards: Annotated[StrictInt, Field(ge=1, le=1000)] = Field(
         default=1,
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="Number of primaries. Default: 3 in a cluster, else 1.",
     )
-    replicas: Annotated[int, Limits(ge=0, le=20)] = key(
+    replicas: Annotated[StrictInt, Field(ge=0, le=20)] = Field(
         default=0,
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
     )
     maxmemory: Annotated[
         int | Literal["auto"] | None,
-        Before(sections.validate_memory, written_as=str | int | None),
-    ] = key(
+        BeforeValidator(sections.validate_memory, json_schema_input_type=str | int | None),
+    ] = Field(
         default=None,
         description="Memory for data on each server: 2GiB, 512mb, or bytes; units as in redis.conf. "
         "auto: what the smallest host can hold, save, back up and restore. Default: no limit.",
     )
-    persistence: Persistence = key(
+    persistence: Persistence = Field(
         default="rdb",
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="What is written to disk: snapshots (rdb), the append-only file (aof). Default: rdb, or "
         "rdb+aof if backup.every is set. With aof, backups get new writes every minute; with rdb, only snapshots.",
     )
-    appendfsync: Literal["everysec", "always", "no"] = key(
+    appendfsync: Literal["everysec", "always", "no"] = Field(
         default="everysec", description="When the append-only file is forced to disk."
     )
-    data_dir: DataDirPath | None = key(
+    data_dir: DataDirPath | None = Field(
         default=None,
         description="Folder on the hosts' data disk in which the servers keep their data. Default: /var/lib/redkeep.",
     )
-    eviction: Eviction = key(
+    eviction: Eviction = Field(
         default="noeviction", description="Which keys to evict when memory is full (maxmemory-policy)."
     )
-    clients: Literal["private", "public"] = key(
+    clients: Literal["private", "public"] = Field(
         default="private", description="Where the applications are: inside the hosts' networks, or outside."
     )
-    sentinels: Annotated[int, Limits(ge=0, le=15)] = key(
+    sentinels: Annotated[StrictInt, Field(ge=0, le=15)] = Field(
         default=0,
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="Number of Sentinels, on different hosts if possible. Default: 3. Ignored in other modes.",
     )
-    sentinel_port: Annotated[int, Limits(ge=1024, le=65535)] = key(
+    sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
         default=26379, description="The port of a host's first Sentinel. Others use the next ports."
     )
-    allow_from: tuple[Annotated[str, After(sections.validate_network)], ...] = key(
+    allow_from: tuple[Annotated[StrictStr, AfterValidator(sections.validate_network)], ...] = Field(
         default=(),
         description="Addresses and ranges that may connect. Default: all that the cloud's security group allows.",
     )
-    auth: Literal["password", "none"] = key(
+    auth: Literal["password", "none"] = Field(
         default="password",
         description="none: for applications that cannot send a password. Allowed only if the file sets "
         "`clients: private`, and `allow_from` or `endpoint`.",
     )
-    sentinel_auth: Literal["password", "none"] = key(
+    sentinel_auth: Literal["password", "none"] = Field(
         default="password",
         description="none: Sentinels tell every client where the primary is, without a password.",
     )
-    crash_failover: bool = key(
+    crash_failover: StrictBool = Field(
         default=True,
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="If a primary's process dies, its host asks for a failover at once. Default: true in a cluster, "
         "except if `appendfsync` is `always`, because a restart then loses no write and a failover might.",
     )
-    application: Application = key(
+    application: Application = Field(
         default=Application(),
-        default_varies=True,
+        json_schema_extra=_without_default,
         description="Commands to allow or deny for the application user.",
     )
-    accounts: Mapping[AccountName, AccountSection] = key(
+    accounts: Mapping[AccountName, AccountSection] = Field(
         default={},
         description="Users for single applications, by name, each with its own password and rights.",
     )
-    suppress: tuple[Suppression, ...] = key(
+    suppress: tuple[Suppression, ...] = Field(
         default=(), description="Findings of redkeep check that you accept."
     )
-    tls: Literal["auto", True, False, "both"] = key(
+    tls: Literal["auto", True, False, "both"] = Field(
         default="auto",
         description="auto: on if, at the first apply, traffic uses public addresses and the engine supports TLS. "
         "both: clear text and TLS side by side, on the way from false to true.",
     )
     failover: Annotated[
         Any,
-        Before(sections.validate_failover, written_as=Literal["fast", "balanced", "patient"] | int),
-    ] = key(default="balanced", description="Time until a primary counts as down: a preset, or milliseconds.")
-    port: Annotated[int, Limits(ge=1024, le=65535 - BUS_OFFSET)] = key(
+        BeforeValidator(
+            sections.validate_failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
+        ),
+    ] = Field(
+        default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."
+    )
+    port: Annotated[StrictInt, Field(ge=1024, le=65535 - BUS_OFFSET)] = Field(
         default=6379, description="The first port on each host. Additional nodes use the next ports."
     )
-    drills: Literal["refused", "allowed"] = key(
+    drills: Literal["refused", "allowed"] = Field(
         default="refused", description="allowed: redkeep drill may inject faults into this deployment."
     )
-    accept_risk: Annotated[bool | tuple[RiskName, ...], Before(sections.validate_risks)] = key(
+    accept_risk: Annotated[bool | tuple[RiskName, ...], BeforeValidator(sections.validate_risks)] = Field(
         default=False,
         description="The risks that apply does not ask about, such as [one-host]. true: all except older-file.",
     )
-    adopted: bool = key(
+    adopted: StrictBool = Field(
         default=False,
         description="true: an existing deployment that Redkeep did not create. status and check connect to its addresses. "
         "apply takes it over, and removes this key.",
     )
-    passwords: Passwords = key(default=Passwords(), description="External sources of passwords.")
-    backup: BackupSpec | None = key(default=None, description="Where redkeep backup stores the data.")
-    alerts: AlertsSpec | None = key(
+    passwords: Passwords = Field(default=Passwords(), description="External sources of passwords.")
+    backup: BackupSpec | None = Field(default=None, description="Where redkeep backup stores the data.")
+    alerts: AlertsSpec | None = Field(
         default=None, description="Where redkeep watch sends messages when clients cannot write."
     )
     settings: Annotated[
         Mapping[str, str],
-        Before(managedsettings.validate, written_as=dict[str, str | int]),
-    ] = key(
+        BeforeValidator(managedsettings.validate, json_schema_input_type=dict[str, str | int]),
+    ] = Field(
         default={},
         description="Additional server settings, as in redis.conf, except those that Redkeep manages.",
     )
-    endpoint: EndpointSpec | None = key(
+    endpoint: EndpointSpec | None = Field(
         default=None,
         description="One address that survives failovers, at 127.0.0.1 of each application host. Not for a cluster.",
     )
-    hosts: tuple[HostSpec, ...] = key(description="The machines, or `local` for this machine.")
+    hosts: tuple[HostSpec, ...] = Field(description="The machines, or `local` for this machine.")
 
+    @model_validator(mode="wrap")
     @classmethod
-    def _prepare(cls, data: Any) -> Any:
-        return _with_defaults(data) if isinstance(data, dict) else data
-
-    def _check(self, data: Any) -> None:
-        if isinstance(data, dict) and isinstance(engine := data.get("engine") or {}, dict):
+    def _fill_defaults(cls, data: Any, validate: Callable[[Any], Spec]) -> Spec:
+        if not isinstance(data, dict):
+            return validate(data)
+        spec, engine = validate(_with_defaults(data)), data.get("engine") or {}
+        if isinstance(engine, dict):
             # The defaults of flavor and source count only where the hosts have no record (planning/enginerecord.py).
-            self.engine.model_fields_set.intersection_update(k for k in engine if engine[k] is not None)
+            spec.engine.model_fields_set.intersection_update(key for key in engine if engine[key] is not None)
+        return spec
 
     @property
     def is_local(self) -> bool:

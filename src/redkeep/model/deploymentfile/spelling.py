@@ -12,9 +12,10 @@ from contextlib import suppress
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
+from pydantic import BaseModel
+
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
-from redkeep.model.deploymentfile.keytypes import is_section
 from redkeep.model.deploymentfile.punctuation import FREE_TEXT, VERBATIM, key_name
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import Document, KeyPath, Problem
@@ -65,13 +66,14 @@ class _Speller:
 
     def mapping(self, values: dict[str, Any], kind: Any, path: KeyPath, typed_path: KeyPath) -> Any:
         is_settings = path == ("settings",)
-        if not (is_section(kind) or get_origin(kind) in (Mapping, dict)):
+        is_section = isinstance(kind, type) and issubclass(kind, BaseModel)
+        if not (is_section or get_origin(kind) in (Mapping, dict)):
             return values
         result: dict[str, Any] = {}
         for typed, value in values.items():
-            if is_section(kind):
+            if is_section:
                 key = key_name(typed) if key_name(typed) in kind.model_fields else typed
-                inner = kind.model_fields.get(key)
+                inner = kind.model_fields[key].annotation if key in kind.model_fields else None
             else:
                 key = plain(typed).lower().replace("_", "-") if is_settings else typed
                 inner = get_args(kind)[1]
