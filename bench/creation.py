@@ -37,8 +37,9 @@ from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.run.converge import Round, converge
-from redkeep.run.deployment import Deployment
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.state.journal import Journal
 from redkeep.wire.client import Client, direct
@@ -51,7 +52,7 @@ WARM_UP = 2.2
 #: Maximum seconds to wait for a ready Cluster after a tool has finished.
 READY_TIMEOUT = 180.0
 
-Create = Callable[[Deployment, Desired], Awaitable[None]]
+Create = Callable[[Session, Desired], Awaitable[None]]
 
 
 @dataclass(frozen=True)
@@ -95,7 +96,7 @@ def running_servers(binary: str, folder: Path, desired: Desired, password: str) 
 def with_redkeep(log: Callable[[Event], None]) -> Create:
     """Creates the Cluster from running servers, with the steps and the loop of ``apply``."""
 
-    async def create(deployment: Deployment, desired: Desired) -> None:
+    async def create(deployment: Session, desired: Desired) -> None:
         async def plan_round(after: str) -> Round[Context]:
             observed = Observed({}, await deployment.fleet.views(desired.nodes))
             steps = list(cluster_steps(desired, observed))
@@ -117,7 +118,7 @@ async def _approve_all(question: object) -> bool:
 
 
 def with_redis_cli(binary: str) -> Create:
-    async def create(deployment: Deployment, desired: Desired) -> None:
+    async def create(deployment: Session, desired: Desired) -> None:
         ordered = sorted(desired.servers, key=lambda n: n.initial_role)  # primaries first
         addresses = [f"127.0.0.1:{n.port}" for n in ordered]
         process = await asyncio.create_subprocess_exec(
@@ -141,7 +142,7 @@ def with_redis_cli(binary: str) -> Create:
 # Readiness ------------------------------------------------------------------------------------------------------------
 
 
-async def until_ready(deployment: Deployment, desired: Desired) -> None:
+async def until_ready(deployment: Session, desired: Desired) -> None:
     deadline = time.monotonic() + READY_TIMEOUT
     while (reason := await _why_not_ready(deployment, desired)) is not None:
         if time.monotonic() > deadline:
@@ -149,7 +150,7 @@ async def until_ready(deployment: Deployment, desired: Desired) -> None:
         await asyncio.sleep(0.02)
 
 
-async def _why_not_ready(deployment: Deployment, desired: Desired) -> str | None:
+async def _why_not_ready(deployment: Session, desired: Desired) -> str | None:
     clients = await asyncio.gather(*(deployment.fleet.client(n) for n in desired.servers))
     queries = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("ROLE",)]
     answers = await asyncio.gather(*(c.pipeline(queries) for c in clients))
@@ -199,7 +200,7 @@ def slot_tag(slot: int) -> str:
 @contextlib.asynccontextmanager
 async def local_deployment(
     source: str, shards: int, folder: Path, replicas: int = 1
-) -> AsyncIterator[tuple[Deployment, Desired]]:
+) -> AsyncIterator[tuple[Session, Desired]]:
     """Yields a local deployment, opened as ``apply`` does, and its desired state."""
     flavor = "redis" if source == "package" else "valkey"
     file = folder / "redkeep.yaml"
@@ -211,7 +212,7 @@ async def local_deployment(
     async with open_deployment(
         spec, file, save_state=True, approve=refuse_all, base=str(folder / "base")
     ) as deployment:
-        state = await deployment.observe()
+        state = await current_state(deployment)
         if not state.installed:
             raise SystemExit("no server of this source here: apt-get install redis-server redis-tools")
         # Only the engine's defaults, because Redkeep did not start these servers.
@@ -246,7 +247,7 @@ async def time_creation(source: str, shards: int, create: Create, replicas: int 
                 return Timing(finished, time.monotonic() - begun)
 
 
-async def _wait_for_servers(deployment: Deployment, desired: Desired) -> None:
+async def _wait_for_servers(deployment: Session, desired: Desired) -> None:
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         views = await deployment.fleet.views(desired.nodes)

@@ -13,6 +13,7 @@ import redis
 from redkeep.doctor.check import refuse_all
 from redkeep.model.deploymentfile.load import load
 from redkeep.planning.hostfiles.acl import HELLO
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.verify import verify
@@ -76,7 +77,7 @@ def test_status_reports_that_sentinels_cannot_elect_a_leader(site: Site) -> None
         async with open_deployment(
             load(file.read_text()), file, save_state=False, approve=refuse_all
         ) as deployment:
-            checks = await verify(deployment, await deployment.observe(), seconds=0)
+            checks = await verify(deployment, await current_state(deployment), seconds=0)
         return [c.detail for c in checks if not c.ok]
 
     assert asyncio.run(failed_checks()) == [unknown, no_majority, epoch]

@@ -18,6 +18,8 @@ from redkeep.backup.summaries import parse_summary
 from redkeep.errors import DamagedRecord, NewerRecord
 from redkeep.hosts.keptcopies import read_kept
 from redkeep.hosts.local import LocalHost
+from redkeep.model.deploymentfile.digest import digest
+from redkeep.model.deploymentfile.edit import Edit
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.formats import Format
 from redkeep.planning.hostfiles.layout import Layout
@@ -25,7 +27,7 @@ from redkeep.planning.identity import Identity
 from redkeep.planning.migration.record import Migration
 from redkeep.run.drillrecord import saved_drills
 from redkeep.run.jobs.job import Job
-from redkeep.state import members
+from redkeep.state import appliedfile, members
 from redkeep.state.hostrecords import read_host_records
 from redkeep.state.journal import read_journal
 from redkeep.state.localstate import LocalState
@@ -36,11 +38,11 @@ from redkeep.state.unfinished import Unfinished
 from redkeep.watch import history
 from tests.cli import Redkeep
 
-from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS
+from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS
 
 RECORDED = Path(__file__).parent / "recorded"
 each_release = pytest.mark.parametrize("commit", RELEASES)
-each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS])
+each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS, WITH_KEYS])
 
 
 def local_state_of(commit: str, folder: Path) -> LocalState:
@@ -92,7 +94,11 @@ async def test_file_that_a_release_applied_still_counts_as_applied(commit: str, 
         {"h1": CopiedHost(commit, tmp_path / "h1")}, LAYOUT, local_state_of(commit, tmp_path)
     )
     await unfinished.read()
-    assert unfinished.was_applied(load((tmp_path / "redkeep.yaml").read_text(), "redkeep.yaml"))
+    text = (tmp_path / "redkeep.yaml").read_text()
+    assert digest(load(text)) == unfinished.record["file"]
+    assert unfinished.edit(load(text)) == Edit()
+    assert not unfinished.edit(load(text + "alerts: {language: zh}\naccept_risk: [one-host]\n")).waits
+    assert unfinished.edit(load(text + "eviction: allkeys-lru\n")).waits
 
 
 @pytest.mark.parametrize("name", ["identity", "secrets.json", "unfinished.json"])
@@ -211,6 +217,19 @@ async def test_job_and_kept_copy(tmp_path: Path) -> None:
     assert (job.running, job.error, Restored.from_record(job.result).keys) == (False, None, 1)
     (copy,) = await read_kept(host, str(host.folder), "")
     assert copy.reason == "former-primary"
+
+
+async def test_records_that_0_2_0_added(tmp_path: Path) -> None:
+    host, local_state = CopiedHost(WITH_KEYS, tmp_path / "h1"), local_state_of(WITH_KEYS, tmp_path)
+    unfinished = Unfinished({"h1": host}, LAYOUT, local_state)
+    await unfinished.read()
+    assert appliedfile.read(local_state) == unfinished.applied
+    assert (unfinished.applied.keys["settings.hz"], unfinished.applied.operator) == ("20", "ops@laptop")
+    job = await Job(host, Layout(str(host.folder), "shop"), "restore").look()
+    assert (job.running, job.error, Restored.from_record(job.result).keys) == (False, None, 1)
+    text = (RECORDED / WITH_KEYS / "identity-with-tls").read_text()
+    identity = Identity.from_json(text, "")
+    assert (json.loads(text)["version"], identity.tls_stage, identity.text()) == (2, "both", text.strip())
 
 
 async def test_migration_under_way(tmp_path: Path) -> None:

@@ -14,12 +14,13 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.files import RemoteFile
 from redkeep.planning.confirmed import confirmed_primaries
+from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import GateSettings, gate_env, shell_variables
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import LAUNCHER
 from redkeep.planning.switchover import is_primary
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 
 
 def absent_hosts(state: State) -> dict[str, list[str]]:
@@ -33,7 +34,7 @@ def absent_hosts(state: State) -> dict[str, list[str]]:
     }
 
 
-def require_primaries(deployment: Deployment, state: State) -> None:
+def require_primaries(deployment: Session, state: State) -> None:
     """Raises ``RefusedError`` if the current keys of a shard might be on an absent host."""
     desired, observed, absent = state.desired, state.observed, absent_hosts(state)
     if not any(absent.values()):
@@ -59,7 +60,7 @@ def require_primaries(deployment: Deployment, state: State) -> None:
         )
 
 
-def require_writes(deployment: Deployment, state: State) -> None:
+def require_writes(deployment: Session, state: State) -> None:
     """Raises ``RefusedError`` if a restore would lock applications out, and then could not write a key."""
     for name, view in state.observed.views.items() if absent_hosts(state) else ():
         needed = int(view.config.get("min-replicas-to-write", 0))
@@ -74,7 +75,7 @@ def require_writes(deployment: Deployment, state: State) -> None:
             )
 
 
-async def install_guard(deployment: Deployment, state: State) -> None:
+async def install_guard(deployment: Session, state: State) -> None:
     """Gives the reachable hosts ``outdated.sh``. It does nothing before ``start_guard``."""
     layout, spec, servers = deployment.layout, deployment.spec, state.desired.all_servers
     if unknown := [node.name for node in servers if not node.network.announce]:

@@ -11,13 +11,14 @@ from redkeep.backup.hosts import read_owner
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 
 #: A slow store prolongs the outage by at most this number of seconds.
 _TIMEOUT_SECONDS = 60.0
 
 
-async def later_backup(deployment: Deployment, state: State, salvaged: int) -> tuple[str, Run | None]:
+async def later_backup(deployment: Session, state: State, salvaged: int) -> tuple[str, Run | None]:
     """Returns a sentence and its command, unless it is known that the backups end before the Unix time ``salvaged``."""
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS):

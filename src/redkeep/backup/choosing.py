@@ -23,7 +23,8 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import by_key, either, listed
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import use_saved_key
 
 #: Seconds until a write is certainly in the append-only file. chain.sh has the same constant.
@@ -31,12 +32,12 @@ _AOF_DELAY_S = 3
 
 
 async def choose_backup(
-    deployment: Deployment, state: State, id_: str, second: int | None, emit: Emit, owner: str = ""
+    deployment: Session, state: State, id_: str, second: int | None, emit: Emit, owner: str = ""
 ) -> Backup:
     """Reads the store, and calls ``choose``. If it lacks the writes up to ``second``, makes the hosts upload them."""
     catalog = await catalog_of(deployment, state, needs_chains=not id_)
     warn_of_unreadable(catalog, emit)
-    stores_writes = deployment.spec.backs_up_writes(deployment.expected_engine)
+    stores_writes = deployment.spec.backs_up_writes(state.expected_engine)
     if second is not None and stores_writes and _periods(catalog, owner)[0].owner == catalog.own:
         for _ in range(2):  # after a failover, a server uploads nothing on the first call
             with contextlib.suppress(UsageError):
@@ -51,13 +52,13 @@ async def choose_backup(
     return choose(catalog, id_, second, owner, emit)
 
 
-async def catalog_of(deployment: Deployment, state: State, *, needs_chains: bool = False) -> Catalog:
+async def catalog_of(deployment: Session, state: State, *, needs_chains: bool = False) -> Catalog:
     me = await read_owner(deployment)
     assert me is not None  # install_script has written it
     return await read_catalog(script_on(deployment, server_hosts(state)[0]), me, needs_chains=needs_chains)
 
 
-async def owner_after_restore(deployment: Deployment, state: State, backup: Backup) -> Owner | None:
+async def owner_after_restore(deployment: Session, state: State, backup: Backup) -> Owner | None:
     """Returns the record to store after a restore of all keys, or ``None`` if it stays as it is.
 
     After the first such restore of a replacement, its own backups count.

@@ -36,11 +36,14 @@ from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.budget import load_needs
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.backuptimes import record_problem, record_verified
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import require_all_hosts
+from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import (
     BACKUP,
     BACKUP_KEY_VARIABLE,
@@ -62,15 +65,15 @@ class BackupResult(Value):
 @contextlib.asynccontextmanager
 async def open_for_backup(
     spec: Spec, file: Path, approve: Approve, emit: Emit, command: str = ""
-) -> AsyncIterator[tuple[Deployment, State]]:
+) -> AsyncIterator[tuple[Session, State]]:
     """Opens the deployment, reads its state, and installs the backup script. Reading needs one host.
 
     ``command`` is the key in ``GUARDS`` of a command that changes this deployment or its backups.
     """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
-        state = await deployment.observe()
+        state = await current_state(deployment)
         if not state.observed.facts:
-            deployment.require_all_hosts(state)
+            require_all_hosts(deployment, state)
         if command:
             await begin_change(deployment, command, state)
         if not any(facts.identity for facts in state.observed.facts.values()):
@@ -94,7 +97,7 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
         return BackupResult(backup, time.monotonic() - started)
 
 
-async def take_while_locked(deployment: Deployment, state: State, kind: str, emit: Emit) -> Backup:
+async def take_while_locked(deployment: Session, state: State, kind: str, emit: Emit) -> Backup:
     """Takes a backup. The caller must hold the deployment lock.
 
     ``kind`` is "now" for a manual backup, and "restore" for the backup that is taken before a restore.
@@ -250,7 +253,7 @@ async def replace_key(spec: Spec, file: Path, *, approve: Approve) -> str:
         deployment.require_created()
         stored = deployment.local_state.load_secrets()
         assert stored is not None
-        deployment.secrets_file = with_backup_key(stored, replaceable=True)
+        deployment.keyring.use(with_backup_key(stored, replaceable=True))
         if deployment.secrets_file == stored:
             return tr(
                 "The deployment already has this key. To give it to the hosts: {apply}", apply=Run("apply")
@@ -272,10 +275,10 @@ async def replace_key(spec: Spec, file: Path, *, approve: Approve) -> str:
         )
 
 
-async def _confirm_new_key(deployment: Deployment, approve: Approve) -> None:
+async def _confirm_new_key(deployment: Session, approve: Approve) -> None:
     """Asks if the present key opens the whole store. Then the new one is a mistyped key, or a deliberate change."""
     try:
-        documents = await script_on(deployment, server_hosts(await deployment.observe())[0]).json("list")
+        documents = await script_on(deployment, server_hosts(await current_state(deployment))[0]).json("list")
     except RedkeepError:
         return  # the hosts have no backups set up, or cannot read the store
     if documents and not any("unreadable" in document for document in documents):
@@ -293,7 +296,7 @@ async def _confirm_new_key(deployment: Deployment, approve: Approve) -> None:
         await confirm(approve, question(tr("replace the backup key?"), detail), next=hint)
 
 
-async def read_backups(deployment: Deployment, state: State) -> list[Backup]:
+async def read_backups(deployment: Session, state: State) -> list[Backup]:
     """Returns the readable backups of all owners, newest first."""
     return complete_backups(await script_on(deployment, server_hosts(state)[0]).json("list"))
 

@@ -30,10 +30,11 @@ from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import HostFacts
 from redkeep.planning import budget
+from redkeep.planning.derive import State
 from redkeep.run.backuphooks import owner_record
 from redkeep.run.backuptimes import record_problem, store_id
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.preconditions import require_majority
+from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 
 _PACKING = Path(__file__).with_name("packing.py")
@@ -66,7 +67,7 @@ def backup_section(spec: Spec, file: Path) -> BackupSpec:
     return spec.backup
 
 
-def applied_settings(deployment: Deployment) -> BackupSpec:
+def applied_settings(deployment: Session) -> BackupSpec:
     """Like ``backup_section``, but also raises ``UsageError`` if the section is not applied."""
     backup_spec = backup_section(deployment.spec, deployment.file)
     saved = deployment.local_state.load_secrets()
@@ -79,7 +80,7 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
     return backup_spec
 
 
-async def install_script(deployment: Deployment, state: State, emit: Emit, *, start: bool = False) -> Owner:
+async def install_script(deployment: Session, state: State, emit: Emit, *, start: bool = False) -> Owner:
     """Installs the script, its settings and rclone on the ``server_hosts``. Enables or removes the timers.
 
     Writes only what has changed, so that backups work on a full disk. Only with ``start``, for ``apply``, does it
@@ -103,7 +104,7 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
         "LOAD_PERCENT": str(budget.LOAD_PERCENT),
         "LOAD_SPARE_MIB": str(budget.TOOLS_BYTES >> 20),
         "EVERY": str(backup_spec.every or 3600),
-        "WRITES": "yes" if deployment.spec.backs_up_writes(deployment.expected_engine) else "no",
+        "WRITES": "yes" if deployment.spec.backs_up_writes(state.expected_engine) else "no",
     }
     settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in backup_spec.keep}
     all_names = list(dict.fromkeys(node.host for node in state.desired.servers))
@@ -152,7 +153,7 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
                     backup_rehearse=Run("backup rehearse"),
                 ),
             )
-        keeps_settings = previous and not (start or deployment.unfinished.was_applied(deployment.spec))
+        keeps_settings = previous and not start and deployment.edit.waits
         if keeps_settings:
             changed = [file for file in changed if file.path != layout.backup_settings and file not in timers]
         if moved:
@@ -196,11 +197,11 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
     return owner
 
 
-def _credentials_path(deployment: Deployment) -> str:
+def _credentials_path(deployment: Session) -> str:
     return f"{deployment.layout.base}/backup/credentials"
 
 
-async def _replace_credentials(deployment: Deployment, name: str, content: bytes, emit: Emit) -> None:
+async def _replace_credentials(deployment: Session, name: str, content: bytes, emit: Emit) -> None:
     """Gives a host new access keys, unless the store refuses them and accepts the host's present ones."""
     host, path = deployment.fleet.hosts[name], _credentials_path(deployment)
     present = script_on(deployment, name, _APPLY_TIMEOUT_S)
@@ -237,12 +238,12 @@ def server_hosts(state: State) -> list[str]:
     )
 
 
-def script_on(deployment: Deployment, host: str, timeout_s: float | None = None) -> Script:
+def script_on(deployment: Session, host: str, timeout_s: float | None = None) -> Script:
     installed = Script(deployment.fleet.hosts[host], (script_path(deployment.layout),))
     return replace(installed, timeout_s=timeout_s) if timeout_s else installed
 
 
-async def read_owner(deployment: Deployment) -> Owner | None:
+async def read_owner(deployment: Session) -> Owner | None:
     """Returns the owner that these hosts are, or ``None`` before backups are set up.
 
     Reads all hosts, because the servers might have moved away from the only one that has the record.
@@ -263,7 +264,7 @@ async def read_owner(deployment: Deployment) -> Owner | None:
 
 
 async def record_owner(
-    deployment: Deployment, state: State, owner: Owner, event: Literal["restored", "claimed"]
+    deployment: Session, state: State, owner: Owner, event: Literal["restored", "claimed"]
 ) -> Owner:
     """Stores the owner's record on the hosts and in the store, with the present time as that of ``event``."""
     names = server_hosts(state)
@@ -274,17 +275,17 @@ async def record_owner(
     return owner
 
 
-async def _write_owner(deployment: Deployment, names: Sequence[str], owner: Owner) -> None:
+async def _write_owner(deployment: Session, names: Sequence[str], owner: Owner) -> None:
     file = RemoteFile(deployment.layout.backup_owner, owner.to_json(), 0o600)
     await asyncio.gather(*(deployment.fleet.hosts[name].write([file]) for name in names))
 
 
-async def _clock(deployment: Deployment, host: str) -> int:
+async def _clock(deployment: Session, host: str) -> int:
     """Returns the host's Unix time. All times in the store are those of hosts."""
     return int((await deployment.fleet.hosts[host].run("date +%s")).stdout)
 
 
-async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
+async def set_up(deployment: Session, state: State, emit: Emit) -> None:
     """Applies the backup settings at the end of ``redkeep apply``. A failed installation is only a warning."""
     backup_spec = deployment.spec.backup
     if backup_spec is None:
@@ -318,7 +319,7 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
     await first.host.run(f"! grep -qs '^{_SET_UP}' {problem} || rm -f {problem}", check=False)
 
 
-async def _prepare_restores(deployment: Deployment, state: State, emit: Emit) -> None:
+async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> None:
     """Copies what the job of a restore needs, so that a restore does not wait for it. A restore tries it again."""
 
     async def prepare(name: str) -> None:
@@ -329,7 +330,7 @@ async def _prepare_restores(deployment: Deployment, state: State, emit: Emit) ->
     await asyncio.gather(*(prepare(h.name) for h in deployment.spec.hosts if h.name in state.observed.facts))
 
 
-async def _require_shared(deployment: Deployment, names: Sequence[str], folder: str) -> None:
+async def _require_shared(deployment: Session, names: Sequence[str], folder: str) -> None:
     """Raises ``RefusedError`` unless all hosts share ``folder``. Otherwise each host would have only part of a backup."""
     hosts = [deployment.fleet.hosts[name] for name in names]
     test_file = shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}")

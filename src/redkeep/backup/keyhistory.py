@@ -30,9 +30,9 @@ from redkeep.model.memoryuse import KeysReport, ProcessMemory
 from redkeep.model.sizes import duration
 from redkeep.observe.usage.keyscan import databases_in
 from redkeep.observe.usage.memory import process_memory
-from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
+from redkeep.run.session import Session
 
 #: The maximum number of summaries that are read for the course of the growth.
 _MAX_POINTS = 24
@@ -46,7 +46,7 @@ class _Store:
     script: Script
     catalog: Catalog
     #: ``None`` if no host could be used, so that this computer reads the store
-    deployment: Deployment | None
+    deployment: Session | None
     folder: Path
 
     @property

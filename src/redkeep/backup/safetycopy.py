@@ -17,11 +17,12 @@ from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, binary
 from redkeep.messages import tr
 from redkeep.model.engine import Version
 from redkeep.model.events import Emit, Note
-from redkeep.run.deployment import Deployment
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 
 
 async def save_to_file(
-    deployment: Deployment, target: Primaries, options: RestoreOptions, emit: Emit
+    deployment: Session, target: Primaries, options: RestoreOptions, emit: Emit
 ) -> SavedFile:
     """Saves the keys that match the restore's pattern to a new RDB file, or all keys and functions if it has none."""
     # Valkey lacks data types of Redis 7.4 and later.
@@ -50,17 +51,17 @@ async def save_to_file(
     return SavedFile(str(path), copied.written, server)
 
 
-async def still_exists(deployment: Deployment, location: str) -> bool:
+async def still_exists(deployment: Session, location: str) -> bool:
     """Whether the backup or file that has the keys which an earlier restore replaced is still there."""
     if location in map(str, deployment.local_state.folder.glob("replaced-*.rdb")):
         return True
     if deployment.spec.backup is None:
         return False
-    return any(b.id == location for b in await read_backups(deployment, await deployment.observe()))
+    return any(b.id == location for b in await read_backups(deployment, await current_state(deployment)))
 
 
 @contextlib.asynccontextmanager
-async def empty_server(deployment: Deployment, binary: Binary, emit: Emit) -> AsyncIterator[TemporaryServer]:
+async def empty_server(deployment: Session, binary: Binary, emit: Emit) -> AsyncIterator[TemporaryServer]:
     folder = deployment.local_state.folder / "restore-output"
     shutil.rmtree(folder, ignore_errors=True)  # left over from a killed restore
     folder.mkdir(mode=0o700)

@@ -27,23 +27,26 @@ from redkeep.observe.usage.memorysurvey import with_memory
 from redkeep.observe.usage.survey import Connect, with_usage
 from redkeep.observe.vantages import VantagePoints
 from redkeep.observe.visits import PATIENCE, TIMEOUT, NodeReport, Route, Visitor, examine_node
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.planning.recovery import load_remedy, promotions
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.applied import as_applied
 from redkeep.run.edits.aofscan import at_next_start
 from redkeep.run.health import assess
 from redkeep.run.loadfailures import start_logs
+from redkeep.run.observing import current_state
 from redkeep.run.removedhosts import RemovedHosts
-from redkeep.usecases.olderfile import older_file_risk
+from redkeep.run.session import Session
+from redkeep.usecases.apply.olderfile import older_file_risk
 from redkeep.wire.client import Client, Opener, direct
 
 
 async def examine_deployment(
-    deployment: Deployment, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
+    deployment: Session, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
 ) -> Checkup:
     """Collects the data that the rules of ``redkeep check`` need.
 
@@ -55,7 +58,12 @@ async def examine_deployment(
     if len(failed) > 1 and not deployment.fleet.reachable_hosts:
         raise deployment.fleet.none_reachable_error()
     deployment.require_created()
-    state = await deployment.observe()
+    state = await current_state(deployment)
+    older, edited = older_file_risk(deployment, state), (deployment, state)
+    applied, applied_state = await as_applied(deployment, state)
+    # An edit of ``hosts`` says where the machines are now. The rules on lost and moved hosts need to know that.
+    if older or not deployment.edit.touches("hosts."):
+        deployment, state = applied, applied_state
     spec = deployment.spec
     nodes = await examine_nodes(deployment, state)
     hosts = {h.name: HostView(state.observed.hosts[h.name], h.zone or "") for h in spec.hosts}
@@ -69,7 +77,7 @@ async def examine_deployment(
         visit_from_all(checkup, {**{name: visitors[name] for name in points.names}, vantage: visitor}),
         _bus_paths(deployment, state),
         with_processes(checkup, reachable),
-        assess(deployment, state, removed),
+        assess(*edited, removed, applied=(applied, applied_state)),
         deployment_events(reachable, deployment.layout, checkup.time - CHECKED_PERIOD),
     )
     skipped = [
@@ -80,11 +88,10 @@ async def examine_deployment(
     replays = await asyncio.gather(*(at_next_start(deployment.fleet, n, state.observed) for n in servers))
     steps: tuple[Step, ...] = ()
     plan_error = ""
-    # The planned steps are offered as repairs. After an edit of the deployment file, or during a migration, the steps
-    # would not be repairs, so they are left out.
-    if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
-        try:
-            steps = steps_left(replace(state.desired, proxies=()), state.observed)  # see rules/endpoint.py
+    # The planned steps are offered as repairs. During a migration, they would not be repairs.
+    if not applied.edit.waits and MIGRATE not in deployment.unfinished.requests:
+        try:  # for the proxies, see rules/endpoint.py
+            steps = steps_left(replace(applied_state.desired, proxies=()), applied_state.observed)
         except RedkeepError as error:
             plan_error = error.what
     checkup = replace(
@@ -109,7 +116,7 @@ async def examine_deployment(
             if (failure := load_failure(lines))
         },
         unreplayable={node.name: found for node, found in zip(servers, replays, strict=True)},
-        older_file=older.what if (older := older_file_risk(deployment)) else "",
+        older_file=older.what if older else "",
         missing_folders={
             node.name: node.paths.data
             for node in state.desired.nodes
@@ -136,7 +143,7 @@ async def examine_deployment(
     return await with_memory(checkup, connect)
 
 
-def connector(deployment: Deployment, state: State) -> Connect:
+def connector(deployment: Session, state: State) -> Connect:
     """Returns the function that opens a separate connection to a node, as the administrator."""
 
     @contextlib.asynccontextmanager
@@ -176,7 +183,7 @@ def _with_own_log(node: Node, desired: DesiredNode, lines: list[str]) -> Node:
     return replace(node, log=log)
 
 
-async def examine_nodes(deployment: Deployment, state: State, *, brief: bool = False) -> tuple[Node, ...]:
+async def examine_nodes(deployment: Session, state: State, *, brief: bool = False) -> tuple[Node, ...]:
     """Returns the nodes with the details that the rules of ``redkeep check`` need. For ``brief``, see ``Visitor``."""
 
     async def report_of(node: DesiredNode) -> NodeReport:
@@ -192,7 +199,7 @@ async def examine_nodes(deployment: Deployment, state: State, *, brief: bool = F
 
     reports = await asyncio.gather(*map(report_of, state.desired.nodes))
     addresses = [Address(n.network.for_clients or n.host, n.port) for n in state.desired.nodes]
-    is_older = older_file_risk(deployment) is not None
+    is_older = older_file_risk(deployment, state) is not None
 
     def wanted(node: DesiredNode) -> Mapping[str, str]:
         """No fix may advise the values of a file that is older than the applied one."""
@@ -208,9 +215,7 @@ async def examine_nodes(deployment: Deployment, state: State, *, brief: bool = F
     )
 
 
-def _visitor(
-    deployment: Deployment, addresses: set[Address], route: Route, allow_clear_text: bool
-) -> Visitor:
+def _visitor(deployment: Session, addresses: set[Address], route: Route, allow_clear_text: bool) -> Visitor:
     """Returns a ``Visitor``, which tests whether a client can connect to the nodes.
 
     It gets only the application's password, which is enough to read a server's run ID.
@@ -229,7 +234,7 @@ def _visitor(
     )
 
 
-def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
+def _client_vantage(deployment: Session, state: State) -> tuple[str, Route]:
     """Returns the name of the place that applications connect from, and how to connect from there.
 
     That place is this computer, or the deployment's hosts. Each node is then tested from another host, if possible.
@@ -249,11 +254,11 @@ def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
     return THE_HOSTS, route
 
 
-async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, str], Visit]:
+async def _bus_paths(deployment: Session, state: State) -> dict[tuple[str, str], Visit]:
     """Tests the cluster bus between the hosts. Returns (source host, target node) -> the result."""
     if deployment.spec.mode != "cluster":
         return {}
-    wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)
+    wanted = wanted_probes(deployment.spec, state.placement, state.addresses)
     reachable = deployment.fleet.reachable_hosts
     bus = [w for w in wanted if w.purpose == "bus" and w.source in reachable]
     probes = await probe(deployment.fleet.hosts, bus) if bus else []

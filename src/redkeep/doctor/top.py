@@ -150,6 +150,7 @@ async def servers_of_file(
 ) -> AsyncIterator[Discover]:
     """Raises ``UsageError`` before the first apply."""
     from redkeep.doctor.managed import connector, examine_nodes
+    from redkeep.run.observing import current_state
     from redkeep.run.opening import open_deployment
     from redkeep.state.localstate import LocalState
 
@@ -168,7 +169,7 @@ async def servers_of_file(
         deployment.require_created()
 
         async def discover() -> Servers:
-            state = await deployment.observe()
+            state = await current_state(deployment)
             nodes = await examine_nodes(deployment, state, brief=True)
             checkup = Checkup(str(file), datetime.now(UTC), nodes, spec=spec)
             if not checkup.servers:

@@ -26,7 +26,7 @@ from redkeep.model.events import Approval, Emit, Note, ignore
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.run.opening import open_deployment
-from redkeep.usecases.apply import apply
+from redkeep.usecases.apply.command import ApplyOptions, apply
 
 
 class Demo(Value):
@@ -71,7 +71,7 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
             )
         )
         started = time.monotonic()
-        applied = await apply(spec, file, approve=_yes, emit=ignore, base=base)
+        applied = await apply(spec, file, ApplyOptions(base=base), approve=_yes, emit=ignore)
         seconds = time.monotonic() - started
         if not applied.ok:
             raise RedkeepError(tr("the deployment did not become ready"), where=base, next=Run("demo", "-v"))

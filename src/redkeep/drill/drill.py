@@ -43,10 +43,12 @@ from redkeep.model.drill import (
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.run import drillrecord, measure
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.state.localstate import LocalState
 from redkeep.usecases import client as client_settings
 
@@ -143,7 +145,7 @@ async def drill(
         return replace(saved, kept=await _new_kept_copies(deployment, state))
 
 
-async def _new_kept_copies(deployment: Deployment, before: State) -> tuple[str, ...]:
+async def _new_kept_copies(deployment: Session, before: State) -> tuple[str, ...]:
     """Lets the hosts record at once which servers have replaced their data. Their timer would be up to a minute late."""
     layout, known = deployment.layout, {copy.id for copy in before.observed.kept}
 
@@ -157,7 +159,7 @@ async def _new_kept_copies(deployment: Deployment, before: State) -> tuple[str, 
     return tuple(copy.id for copies in found for copy in possible_losses(copies) if copy.id not in known)
 
 
-async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
+async def _wait_for_next_run(deployment: Session, state: State) -> State:
     await measure.wait_until(
         partial(measure.is_healthy, deployment, state), tr("the deployment is not healthy")
     )
@@ -166,16 +168,16 @@ async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
     timing = deployment.spec.timing
     pause_ms = 2 * timing.detection_ms if deployment.spec.mode == "cluster" else timing.failover_timeout_ms
     await asyncio.sleep(pause_ms / 1000 + 1.0)
-    return await deployment.observe()
+    return await current_state(deployment, state)
 
 
 def _save_record(
-    deployment: Deployment, state: State, options: DrillOptions, runs: Sequence[DrillRun], began: datetime
+    deployment: Session, state: State, options: DrillOptions, runs: Sequence[DrillRun], began: datetime
 ) -> Drill:
     result = Drill(
         name=deployment.spec.name,
         mode=deployment.spec.mode,
-        engine=str(deployment.expected_engine),
+        engine=str(state.expected_engine),
         began=f"{began:%Y-%m-%dT%H:%M:%SZ}",
         fault=options.faults[0] if len(options.faults) == 1 else "sequence",
         settings={
@@ -192,7 +194,7 @@ def _save_record(
 
 
 @contextlib.asynccontextmanager
-async def _crash_limit_suspended(deployment: Deployment) -> AsyncIterator[None]:
+async def _crash_limit_suspended(deployment: Session) -> AsyncIterator[None]:
     """Lets ``crashed.sh`` handle every crash during the drill, for at most half an hour.
 
     That script runs on a host when a server has crashed. Normally it handles only one crash of a shard in ten minutes.
@@ -206,12 +208,12 @@ async def _crash_limit_suspended(deployment: Deployment) -> AsyncIterator[None]:
         await asyncio.shield(asyncio.gather(*(h.run(f"rm -f {path}") for h in hosts), return_exceptions=True))
 
 
-def _target(deployment: Deployment, state: State, kind: FaultKind, options: DrillOptions) -> FaultTarget:
+def _target(deployment: Session, state: State, kind: FaultKind, options: DrillOptions) -> FaultTarget:
     return targeting.choose_target(
         kind,
         state.desired,
         state.observed,
-        deployment.placement,
+        state.placement,
         requested=options.target,
         groups=options.groups,
         hold=options.hold,
@@ -237,7 +239,7 @@ async def _build_client(
 
 
 async def _run_once(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     target: FaultTarget,
     options: DrillOptions,
@@ -300,7 +302,7 @@ async def _run_once(
 
 
 async def _cause_and_undo(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     target: FaultTarget,
     fault: PreparedFault,
@@ -334,7 +336,7 @@ async def _cause_and_undo(
     return at, time.monotonic() - at
 
 
-async def _drop_connections(deployment: Deployment, state: State, target: FaultTarget) -> None:
+async def _drop_connections(deployment: Session, state: State, target: FaultTarget) -> None:
     """Closes our connections to the broken servers, so that the next check opens new ones."""
     for name in target.nodes:
         deployment.fleet.drop(state.desired.node(name))
@@ -349,7 +351,7 @@ async def _writes_resumed(stream: WriteStream, at: float) -> bool:
     return last_write > (error_times[-1] if error_times else at) and now - last_write < 0.5 and now - at > 1.0
 
 
-async def _start_snapshots(deployment: Deployment, state: State, target: FaultTarget) -> None:
+async def _start_snapshots(deployment: Session, state: State, target: FaultTarget) -> None:
     """Starts a snapshot. A server notices a full disk only when a snapshot fails, and recovers when one succeeds."""
     for name in target.nodes:
         node = state.desired.node(name)

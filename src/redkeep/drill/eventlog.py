@@ -9,8 +9,9 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 from redkeep.errors import RedkeepError
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 from redkeep.tasks import in_background
 from redkeep.wire.client import Client
 
@@ -41,7 +42,7 @@ class EventLog:
 
 
 @contextlib.asynccontextmanager
-async def record_events(deployment: Deployment, state: State) -> AsyncIterator[EventLog]:
+async def record_events(deployment: Session, state: State) -> AsyncIterator[EventLog]:
     """Yields a log that is filled while the block runs."""
     log = EventLog()
     servers = (_poll_role(deployment, node, log) for node in state.desired.servers)
@@ -50,7 +51,7 @@ async def record_events(deployment: Deployment, state: State) -> AsyncIterator[E
         yield log
 
 
-async def _poll_role(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+async def _poll_role(deployment: Session, node: DesiredNode, log: EventLog) -> None:
     """Logs changes of the node's role and reachability."""
     client: Client | None = None
     previous_role = ""
@@ -73,7 +74,7 @@ async def _poll_role(deployment: Deployment, node: DesiredNode, log: EventLog) -
             client.close()
 
 
-async def _subscribe(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+async def _subscribe(deployment: Session, node: DesiredNode, log: EventLog) -> None:
     """Logs the events that a Sentinel publishes, and changes of its reachability."""
     unreachable = False
     while True:

@@ -14,13 +14,14 @@ from redkeep.errors import CommandFailed, HostError, RefusedError
 from redkeep.messages import tr
 from redkeep.model.drill import FaultTarget
 from redkeep.model.values import Value
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 
 
 class PreparedFault(Value):
     """A fault that is ready to be caused, on one host or on several hosts at the same time."""
 
-    deployment: Deployment
+    deployment: Session
     #: host -> the scripts that cause and undo the fault there
     scripts: Mapping[str, FaultScripts]
     #: a unique name for what the fault creates on a host, and for the timer that undoes the fault if Redkeep cannot
@@ -80,7 +81,7 @@ class PreparedFault(Value):
             await self.deployment.fleet.hosts[host].run(script, timeout=60.0)
 
 
-def prepare(deployment: Deployment, state: State, target: FaultTarget) -> PreparedFault:
+def prepare(deployment: Session, state: State, target: FaultTarget) -> PreparedFault:
     """Builds the fault's scripts. Raises ``RefusedError`` if a host lacks a tool or the fault does not apply there."""
     name = f"redkeep-drill-{secrets.token_hex(4)}"
     by_host = {host: _scripts_for_host(deployment, state, target, host, name) for host in target.hosts}
@@ -96,7 +97,7 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
 
 
 def _scripts_for_host(
-    deployment: Deployment, state: State, target: FaultTarget, host: str, name: str
+    deployment: Session, state: State, target: FaultTarget, host: str, name: str
 ) -> FaultScripts:
     desired, views = state.desired, state.observed.views  # a drill starts only if all nodes answer
     processes = [Process(int(views[n].info["process_id"]), desired.node(n).paths.data) for n in target.nodes]

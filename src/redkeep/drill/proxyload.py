@@ -9,12 +9,13 @@ from redkeep.messages import tr
 from redkeep.meter.hostclient import HostClient, connect_from_host
 from redkeep.meter.load import Load, WriteStream
 from redkeep.model.drill import HOST_FAULTS, FaultTarget
+from redkeep.planning.derive import State
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.run import measure
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 
 
-def proxy_load(deployment: Deployment, state: State, target: FaultTarget, rate: int) -> Load:
+def proxy_load(deployment: Session, state: State, target: FaultTarget, rate: int) -> Load:
     """Returns a load with one stream for each running proxy, except on hosts that the fault takes away."""
     broken = target.hosts if target.fault in HOST_FAULTS else ()
     ports = {

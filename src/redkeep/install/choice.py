@@ -1,27 +1,26 @@
 """Examines what a request would install on each host, and chooses a source where the deployment file names none.
 
-Nothing here changes a host or this computer. ``usecases/engine.py`` decides when a deployment keeps its source.
+Nothing here changes a host or this computer. ``usecases/apply/engine.py`` decides when a deployment keeps its source.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field, replace
-from typing import Any
+from dataclasses import replace
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hosts.processes import package_of
 from redkeep.install import installers, releases
 from redkeep.install.installation import Forecast, Installation
-from redkeep.messages import joined, tr, tr_in
-from redkeep.model.endoflife import TABLE_DATE, Vulnerability
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed
-from redkeep.model.engineverdict import Verdict, judge, table_age
+from redkeep.model.engineverdict import judge
 from redkeep.model.finding import listed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
+from redkeep.planning.engineoption import Option
 from redkeep.planning.placing.unsafesettings import one_way_failover_risk
 
 
@@ -34,67 +33,6 @@ class Situation(Value):
     #: the engines of the running servers, whose data a new engine must load
     running: frozenset[Engine] = frozenset()
     cluster: bool = False
-
-
-class Option(Value):
-    """A request, and what its installation would lead to."""
-
-    request: EngineRequest
-    #: host -> the engine that it has or would get
-    engines: Mapping[str, Engine] = field(default_factory=dict)
-    #: why the installation would fail
-    obstacles: tuple[EngineError, ...] = ()
-    #: the security of the engine on each host
-    verdicts: tuple[Verdict, ...] = ()
-    #: what the installation does besides copying a program
-    notes: tuple[str, ...] = ()
-    #: why Redkeep uses this option
-    why: str = ""
-    #: whether the installation asks to install a compiler
-    asks: bool = False
-    #: why the build of a fixed release, which ``choose`` has tried, is not possible
-    build_obstacle: EngineError | None = None
-
-    @property
-    def flaws(self) -> tuple[Vulnerability, ...]:
-        return tuple({flaw.id: flaw for verdict in self.verdicts for flaw in verdict.flaws}.values())
-
-    @property
-    def danger(self) -> tuple[int, bool, int]:
-        """A key that sorts the safest option first."""
-        return sum(f.pre_auth for f in self.flaws), any(v.ended for v in self.verdicts), len(self.flaws)
-
-    @property
-    def doubts(self) -> tuple[str, ...]:
-        """The limits of what Redkeep says about flaws."""
-        return (*dict.fromkeys(v.doubt for v in self.verdicts if v.doubt), table_age())
-
-    @property
-    def engine(self) -> Engine | None:
-        """The oldest of the engines."""
-        return min(self.engines.values(), key=lambda engine: engine.version, default=None)
-
-    def as_json(self) -> dict[str, Any]:
-        version = str(self.engine.version) if self.engine else None
-        return {
-            **self.request.as_dict("flavor", "source"),
-            "version": version,
-            **self.as_dict("why", "notes"),
-            "flaws": [flaw.id for flaw in self.flaws],
-            "flaws_as_of": str(TABLE_DATE),
-            "doubts": list(self.doubts),
-        }
-
-    @property
-    def title(self) -> str:
-        request = self.request
-        source = {
-            "package": tr("the distribution's package"),
-            "bundled": tr_in("source", "bundled"),
-            "tarball": tr("built from source"),
-            "binary": request.path,
-        }[request.source]
-        return joined(", ", (self.engine.name if self.engine else request.flavor.capitalize(), source or ""))
 
 
 async def examine(

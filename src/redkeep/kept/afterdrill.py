@@ -16,7 +16,8 @@ from redkeep.keys.scanning import for_each_batch
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, ignore
 from redkeep.model.kept import KeptCopy
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 
 #: The comparison downloads the copy, and reads all keys. Beyond these limits, the operator decides whether to do that.
 _MAX_BYTES, _MAX_KEYS, _MAX_SECONDS = 16 << 20, 100_000, 60.0
@@ -42,7 +43,7 @@ async def dismiss_if_equal(spec: Spec, file: Path, ids: Collection[str], approve
     return list(ids)
 
 
-async def _is_equal(deployment: Deployment, state: State, copy: KeptCopy) -> bool:
+async def _is_equal(deployment: Session, state: State, copy: KeptCopy) -> bool:
     """In a Cluster, the keys of the other shards count as differences."""
     if copy.problem or copy.removed or copy.reason == "damaged" or copy.size > _MAX_BYTES:
         return False

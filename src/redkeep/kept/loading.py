@@ -27,7 +27,8 @@ from redkeep.model.events import Emit
 from redkeep.model.kept import KeptCopy
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 
 #: Enough for the keys of a second data set, and of the deployment.
 DATABASES = 1024
@@ -50,7 +51,7 @@ class LoadedCopy(Value):
 
 @contextlib.asynccontextmanager
 async def load_copy(
-    deployment: Deployment, state: State, copy: KeptCopy, server: Path | None, emit: Emit
+    deployment: Session, state: State, copy: KeptCopy, server: Path | None, emit: Emit
 ) -> AsyncIterator[LoadedCopy]:
     """Raises ``UnreadableData`` if no file of the copy can be loaded. ``server`` is the program that loads it.
 
@@ -103,7 +104,7 @@ def _title(data: DataSet) -> str:
 
 
 @contextlib.contextmanager
-def _work_folder(deployment: Deployment, copy: KeptCopy) -> Iterator[Path]:
+def _work_folder(deployment: Session, copy: KeptCopy) -> Iterator[Path]:
     """The folder is in the local state, because /tmp is often kept in memory."""
     root = deployment.local_state.folder
     try:

@@ -24,8 +24,9 @@ from redkeep.keys.primaries import Primaries
 from redkeep.model.events import Emit
 from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 
 #: Seconds by which the clocks of two hosts, or a replica and its primary, may differ.
 _SKEW_SECONDS = 2
@@ -43,7 +44,7 @@ class LostKeys(Value):
 
 
 async def lost_keys(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     copy: KeptCopy,
     loaded: LoadedCopy,
@@ -86,7 +87,7 @@ async def lost_keys(
 
 
 async def _live_log(
-    deployment: Deployment, node: DesiredNode, keys: Collection[tuple[int, bytes]], work: Path, emit: Emit
+    deployment: Session, node: DesiredNode, keys: Collection[tuple[int, bytes]], work: Path, emit: Emit
 ) -> WriteLog:
     """Downloads a primary's commands, without its base. The log is empty if that fails, as during a rewrite."""
     host, user = deployment.fleet.hosts[node.host], deployment.layout.user

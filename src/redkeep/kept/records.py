@@ -18,10 +18,12 @@ from redkeep.model.kept import KeptCopy, undismissed
 from redkeep.model.sizes import human
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.identity import check_owner
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 
 #: The marker comes last, so that a full disk has room for it, and an interrupted run leaves the notice.
 _DISMISS = 'cd "$1" && rm -rf dump.rdb appendonly.aof appendonlydir && : >seen'
@@ -42,13 +44,13 @@ class Dismissed(Value):
 @contextlib.asynccontextmanager
 async def observed_deployment(
     spec: Spec, file: Path, approve: Approve
-) -> AsyncIterator[tuple[Deployment, State]]:
+) -> AsyncIterator[tuple[Session, State]]:
     """Opens the deployment in order to look at it. Some hosts may be down."""
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         if not deployment.fleet.reachable_hosts:
             raise deployment.fleet.none_reachable_error()
         deployment.require_created()
-        state = await deployment.observe()
+        state = await current_state(deployment)
         check_owner(state.desired, state.observed, state.identity)
         yield deployment, state
 

@@ -25,8 +25,9 @@ from redkeep.model.drill import DRILL_KEYS
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
 from redkeep.run.door import begin_change
+from redkeep.run.session import Session
 
 
 class Request(Value):
@@ -116,7 +117,7 @@ async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve,
 
 
 async def _each_copy(
-    deployment: Deployment, state: State, request: Request, approve: Approve | None, emit: Emit
+    deployment: Session, state: State, request: Request, approve: Approve | None, emit: Emit
 ) -> Comparisons:
     """Compares one copy after the other, so that only one is in memory. With ``approve``, also restores each."""
     copies, results = choose(state, request.ids, deployment.file), []
@@ -181,7 +182,7 @@ async def _compare(copy: KeptCopy, loaded: LoadedCopy, live: Primaries, match: s
 
 
 async def _restore(
-    deployment: Deployment,
+    deployment: Session,
     found: Comparison,
     loaded: LoadedCopy,
     live: Primaries,

@@ -29,8 +29,8 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.values import Value
-from redkeep.run.deployment import Deployment
 from redkeep.run.door import begin_change
+from redkeep.run.session import Session
 
 
 class Undone(Value):
@@ -43,7 +43,7 @@ class Undone(Value):
 
 
 async def prepare_undo(
-    deployment: Deployment,
+    deployment: Session,
     loaded: LoadedCopy,
     live: Primaries,
     missing: Sequence[Difference],
@@ -121,7 +121,7 @@ async def undo(
         return Undone(deleted, put_back, left, force if put_back < sum(replaced.databases.values()) else None)
 
 
-def _file(deployment: Deployment, kind: str, time: str) -> Path:
+def _file(deployment: Session, kind: str, time: str) -> Path:
     return deployment.local_state.folder / f"{kind}-{time}.rdb"
 
 

@@ -17,12 +17,13 @@ from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.tls import client_context
 
 if TYPE_CHECKING:
-    from redkeep.run.deployment import Deployment, State
+    from redkeep.planning.derive import State
+    from redkeep.run.session import Session
 
 _CONNECT_SECONDS = 10.0
 
 
-def describe_servers(deployment: Deployment, state: State, host: str) -> dict[str, Any]:
+def describe_servers(deployment: Session, state: State, host: str) -> dict[str, Any]:
     """Returns the JSON value for ``primaries_described`` in a job on ``host``. It has the admin password.
 
     ``host`` is empty for a host of another deployment, which uses the addresses that applications get.

@@ -19,10 +19,13 @@ from redkeep.model.slots import SLOTS, key_slot, key_slots
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.visits import Resolve, Route, Visitor, resolve_host, visitor_for
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import require_all_hosts
+from redkeep.run.session import Session
 from redkeep.wire import replies
 from redkeep.wire.client import Client, direct
 
@@ -280,14 +283,14 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
     Raises ``UsageError`` if no primary is running, and any error from opening the deployment.
     """
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
-        state = await deployment.observe()
-        deployment.require_all_hosts(state)
+        state = await current_state(deployment)
+        require_all_hosts(deployment, state)
         async with primaries_of_deployment(deployment, state) as primaries:
             yield primaries
 
 
 @contextlib.asynccontextmanager
-async def primaries_of_deployment(deployment: Deployment, state: State) -> AsyncIterator[Primaries]:
+async def primaries_of_deployment(deployment: Session, state: State) -> AsyncIterator[Primaries]:
     """Like ``primaries_of_file``, for a deployment that is open. Hosts without a primary may be down."""
     file = deployment.file
     with contextlib.ExitStack() as stack:

@@ -29,7 +29,8 @@ from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.usage.memory import NO_TOUCH
 from redkeep.observe.visits import Visitor
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import Deployment
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 from redkeep.wire import replies
 
 #: The name of the connections, by which other commands of Redkeep know that their work is not the application's.
@@ -126,12 +127,12 @@ async def _only_name(sentinel: Primary, target: Target) -> str:
 
 
 @contextlib.asynccontextmanager
-async def shards_of(deployment: Deployment) -> AsyncIterator[Shards]:
+async def shards_of(deployment: Session) -> AsyncIterator[Shards]:
     """Connects through SSH. Hosts may be down. Raises ``WireError`` if no server answers."""
     if deployment.fleet.failed and not deployment.fleet.reachable_hosts:
         raise deployment.fleet.none_reachable_error()
     deployment.require_created()
-    state = await deployment.observe()
+    state = await current_state(deployment)
     views = state.observed.views
     servers = [n for n in state.desired.all_nodes if n.name in views and views[n.name].role != "sentinel"]
     if not servers:

@@ -20,14 +20,15 @@ from redkeep.migrate.steps.sentinels import remove_monitor
 from redkeep.migrate.steps.settings import restore_old
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
+from redkeep.planning.derive import State
 from redkeep.planning.migration.facts import Facts
 from redkeep.planning.migration.states import old_server_may_follow, state_of
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.migration.storing import delete_cache, stored_migration
+from redkeep.run.session import Session
 
 
-async def leave_migration(deployment: Deployment, state: State, approve: Approve, emit: Emit) -> None:
+async def leave_migration(deployment: Session, state: State, approve: Approve, emit: Emit) -> None:
     """Detaches the old server, and ends the migration's scripts. A failure is only a warning."""
     if not (migration := stored_migration(deployment)):
         return

@@ -24,9 +24,9 @@ from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.migration.facts import Facts
 from redkeep.planning.migration.next import Goal, Request
 from redkeep.planning.migration.record import Migration
-from redkeep.run.deployment import Deployment
 from redkeep.run.migration.observing import route_through
 from redkeep.run.migration.storing import store_migration, stored_access
+from redkeep.run.session import Session
 from redkeep.wire.client import Opener
 
 
@@ -48,7 +48,7 @@ class Choices(Value):
 
 @dataclass(kw_only=True)
 class OldSide:
-    deployment: Deployment
+    deployment: Session
     migration: Migration
     choices: Choices
     #: whether an earlier command began this migration

@@ -22,16 +22,18 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
 from redkeep.model.pem import pem_text
 from redkeep.model.targets import Access, parse_target
+from redkeep.planning.derive import State
 from redkeep.planning.identity import identities
 from redkeep.planning.migration.facts import new_server
 from redkeep.planning.migration.record import CERTIFICATES, Migration
 from redkeep.planning.migration.texts import remedy
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.migration.observing import no_hosts_error
 from redkeep.run.migration.storing import cached_migration, stored_access, stored_migration
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import refuse_conflict
+from redkeep.run.session import Session
 
 
 @contextlib.asynccontextmanager
@@ -47,7 +49,7 @@ async def open_sides(
         deployment = await stack.enter_async_context(
             open_deployment(spec, file, save_state=True, approve=approve, proxies=True)
         )
-        state = await deployment.observe() if deployment.fleet.reachable_hosts else None
+        state = await current_state(deployment) if deployment.fleet.reachable_hosts else None
         if choices.goal == "abandon" and not (state and identities(state.observed.hosts)):
             state, stored = None, cached_migration(deployment)
         elif state is None:
@@ -98,7 +100,7 @@ def _migration(
 
 
 def sides_of(
-    deployment: Deployment,
+    deployment: Session,
     state: State | None,
     migration: Migration,
     choices: Choices,

@@ -12,6 +12,7 @@ from redkeep.migrate.sides import Sides
 from redkeep.planning.migration.next import Reason
 from redkeep.planning.migration.states import is_reshaped, serves_applications, state_of
 from redkeep.planning.migration.texts import advice, remedy, why_refused
+from redkeep.run.preconditions import require_all_hosts
 
 
 async def refusal_error(sides: OldSide, reason: Reason) -> RedkeepError:
@@ -24,7 +25,7 @@ async def refusal_error(sides: OldSide, reason: Reason) -> RedkeepError:
         return error
     if reason == "hosts" and isinstance(sides, Sides):
         try:
-            sides.deployment.require_all_hosts(sides.state, in_use=serves_applications(facts))
+            require_all_hosts(sides.deployment, sides.state, in_use=serves_applications(facts))
         except HostUnreachable as missing:
             can_replace = serves_applications(facts) and not is_reshaped(facts)
             missing.next = advice(

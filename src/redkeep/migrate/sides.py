@@ -30,12 +30,12 @@ from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.proxy import FRONT
 from redkeep.model.slots import SLOTS
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.managedconf import server_file
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.provision import has_lost_its_files
-from redkeep.run.deployment import State
 from redkeep.run.jobs.job import Job
 from redkeep.run.steps import ACTIONS, Context
 
@@ -141,7 +141,7 @@ class Sides(OldSide):
         """Leads the proxies to the side that is the primary in this phase."""
         if self.endpoint:
             async with self.only_warn(tr("a proxy might lead to the wrong server. Repeat the command")):
-                await update_proxies(self.deployment)
+                await update_proxies(self.deployment, self.state)
 
     @contextlib.asynccontextmanager
     async def open_copy(self) -> AsyncIterator[Primaries]:

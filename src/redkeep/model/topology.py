@@ -297,7 +297,7 @@ class Observed(Value):
     adopted: Mapping[str, ProcessFacts] = field(default_factory=dict)
     #: application host -> its proxy; empty for commands that do not connect to those hosts
     proxies: Mapping[str, ProxyView | Unreachable] = field(default_factory=dict)
-    #: the unreachable hosts that this ``apply`` works without (``usecases/withouthosts.py``)
+    #: the unreachable hosts that this ``apply`` works without (``usecases/apply/withouthosts.py``)
     left_out: frozenset[str] = frozenset()
     #: the server that this computer has promoted last, if nothing shows a later change (``state/promotion.py``)
     promoted: str = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
+from typing import Any
 
 from redkeep.errors import HostUnreachable, RefusedError
 from redkeep.messages import tr
@@ -12,12 +13,13 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
-from redkeep.model.proxy import OLDEST_HAPROXY, OldServer, ProxyRecord
+from redkeep.model.proxy import FRONT, OLDEST_HAPROXY, OldServer, ProxyRecord
 from redkeep.model.topology import HostFacts, Observed, ProxyView, Unreachable
 from redkeep.planning.desired import Desired, DesiredProxy
 from redkeep.planning.hostfiles.acl import Secrets, is_endpoint_user
 from redkeep.planning.hostfiles.haproxy import STATE_ADDRESS, ProxyConfig, proxy_password, proxy_unit
 from redkeep.planning.hostfiles.layout import ProxyLayout
+from redkeep.planning.migration.record import Migration
 from redkeep.planning.provision import changed_files
 
 #: Where the distributions install it.
@@ -35,6 +37,15 @@ def allowing_proxies(spec: Spec, records: Mapping[str, ProxyRecord]) -> Spec:
     ]
     allowed = tuple(dict.fromkeys((*spec.allow_from, *addresses))) or ("127.0.0.1",)
     return spec.model_copy(update={"allow_from": allowed})
+
+
+def old_server_of(requests: Mapping[str, Any]) -> OldServer | None:
+    """Returns the old server of a migration, while the proxies have it in their configuration."""
+    front, migration = requests.get(FRONT), Migration.read(requests)
+    rule = migration.proxy_rule if migration else "old"
+    if not (front and rule):
+        return None
+    return OldServer(front["host"], int(front["port"]), front["ca"], front["certificate"], rule)
 
 
 def with_proxies(

@@ -41,7 +41,8 @@ class EngineRecord(Value):
 def completed(wanted: EngineRequest, given: Collection[str], record: EngineRecord | None) -> EngineRequest:
     """Fills in the file's request from the record. ``given`` are the keys that the file has under ``engine``.
 
-    Only ``plan`` and ``apply`` look for another release or flavor (``usecases/engine.py``). Until then, the record counts.
+    Only ``plan`` and ``apply`` look for another release or flavor (``usecases/apply/engine.py``).
+    Until then, the record counts.
     """
     if record is None or wanted.path:
         return wanted

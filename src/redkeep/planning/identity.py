@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field, replace
+from functools import lru_cache
 from ipaddress import ip_address
 from operator import attrgetter
 from typing import Any
@@ -161,6 +162,7 @@ class Identity(Value):
         return IDENTITY.read(text, where, cls._from_document)
 
     @classmethod
+    @lru_cache(maxsize=64)  # one derivation asks for the same records many times
     def parse(cls, text: str) -> Identity | None:
         """Returns ``None`` for a missing or unreadable record. ``check_readable`` tells the two apart."""
         try:

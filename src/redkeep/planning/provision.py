@@ -13,6 +13,7 @@ from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.datadisk import missing_disk
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
 from redkeep.planning.upgrade import awaits_engine
 
@@ -152,11 +153,14 @@ def _describe_update(files: tuple[RemoteFile, ...]) -> str:
 
 def is_removed(node: DesiredNode, observed: Observed) -> bool:
     """Whether the node's files are gone from its host, or the host is unreachable."""
-    facts = observed.facts.get(node.host)
-    if facts is None:
+    return has_no_files(node.paths, observed.facts.get(node.host))
+
+
+def has_no_files(paths: NodePaths, facts: HostFacts | Unreachable | None) -> bool:
+    if not isinstance(facts, HostFacts):
         return True
-    paths = {node.paths.own_config, node.paths.data, node.paths.nodes_conf}
-    return not paths & facts.existing_paths and node.paths.unit_file not in facts.digests
+    own = {paths.own_config, paths.data, paths.nodes_conf}
+    return not own & facts.existing_paths and paths.unit_file not in facts.digests
 
 
 def _host_reasons(

@@ -16,7 +16,7 @@ from redkeep.hostscripts import invocation
 from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.files import RemoteFile
-from redkeep.run.deployment import Deployment
+from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 
 #: Without systemd, the script counts as scheduled for this number of seconds after a run. It should run every 300.
@@ -30,7 +30,7 @@ def store_id(address: str, key: str) -> str:
     return hashlib.sha256(f"{address}\n{key}".encode()).hexdigest()[:16]
 
 
-async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> BackupTimes | None:
+async def backup_times(deployment: Session, hosts: Mapping[str, Host]) -> BackupTimes | None:
     """Returns the times and the first problem that the hosts recorded, or ``None`` without a schedule or a problem."""
     settings = deployment.spec.backup
     if settings is None:
@@ -77,13 +77,13 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         node_ahead=ahead[1] if ahead else "",
         scheduled_since=since and max(since, latest("store-changed")),
         unreadable=tuple(sorted(hosts.keys() - states.keys())),
-        other_store=tuple(other_store) if deployment.unfinished.was_applied(deployment.spec) else (),
+        other_store=tuple(other_store) if not deployment.edit.waits else (),
         journal=deployment.systemd,
         unscheduled=not deployment.systemd and time.time() - latest("due-ran") > _SCHEDULER_SILENCE_S,
     )
 
 
-async def record_verified(deployment: Deployment, hosts: Iterable[str], second: int) -> None:
+async def record_verified(deployment: Session, hosts: Iterable[str], second: int) -> None:
     """Records a verified backup that a command took. It ends the problems of earlier snapshots, like a scheduled one."""
     folder = shlex.quote(f"{deployment.layout.base}/backup")
     # On a full disk the file stays empty, and its time counts (backup/state.sh).
@@ -91,13 +91,13 @@ async def record_verified(deployment: Deployment, hosts: Iterable[str], second: 
     await asyncio.gather(*(deployment.fleet.hosts[name].run(script, check=False) for name in hosts))
 
 
-async def record_problem(deployment: Deployment, host: str, problem: str) -> None:
+async def record_problem(deployment: Session, host: str, problem: str) -> None:
     """Records that the newest backup failed its verification."""
     file = RemoteFile(f"{deployment.layout.base}/backup/problem-due", f"{problem}\n".encode(), 0o600)
     await deployment.fleet.hosts[host].write([file])
 
 
-async def _scheduled_since(deployment: Deployment, hosts: Mapping[str, Host]) -> int | None:
+async def _scheduled_since(deployment: Session, hosts: Mapping[str, Host]) -> int | None:
     """Returns when the oldest link that enables the timer was made. Enabling it again keeps the link."""
     link = f"/etc/systemd/system/timers.target.wants/redkeep-{deployment.spec.name}-backup.timer"
     runs = (host.run(f"stat -c %Y {link}", check=False) for host in hosts.values())

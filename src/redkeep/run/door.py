@@ -1,6 +1,6 @@
 """The one door for changes. Every command that changes a deployment calls ``begin_change``.
 
-``GUARDS`` says what each command needs. ``Deployment.locked`` refuses a command that did not come through here, and
+``GUARDS`` says what each command needs. ``Session.locked`` refuses a command that did not come through here, and
 checks the hosts' records again once it holds the lock.
 """
 
@@ -16,6 +16,7 @@ from redkeep.model.advice import Run, about
 from redkeep.model.partner import Partner
 from redkeep.model.values import Value
 from redkeep.planning import restore
+from redkeep.planning.derive import State
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.growth.tls import is_changing_tls
 from redkeep.planning.growth.tocluster import is_converting
@@ -24,10 +25,11 @@ from redkeep.planning.migration.facts import Facts, OldView
 from redkeep.planning.migration.states import is_reshaped, serves_applications, state_of
 from redkeep.planning.migration.texts import advice
 from redkeep.planning.provision import is_displaced
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.migration.observing import facts_in, migration_facts
 from redkeep.run.migration.storing import stored_migration
-from redkeep.run.preconditions import check_hosts, refuse_conflict, require_majority
+from redkeep.run.observing import current_state
+from redkeep.run.preconditions import check_hosts, refuse_conflict, require_all_hosts, require_majority
+from redkeep.run.session import Session
 from redkeep.state.lock import require_unlocked
 
 #: Work that is half done, and that other commands may have to wait for. A migration is first "migration", and once this
@@ -52,7 +54,7 @@ NO_ROTATION = tr("a missing host would return with old passwords, and could not 
 
 GUARDS = {
     # These do not wait for a restore, which might need them before it can continue. apply checks the file
-    # itself, and whether its edit needs all hosts (``usecases/withouthosts.py``).
+    # itself, and whether its edit needs all hosts (``usecases/apply/withouthosts.py``).
     "apply": Guards("majority", _ROLES, "unchecked"),
     # The file is unchanged, but the servers need steps. A migration by copy cannot end on a broken server.
     "apply (repair)": Guards("all", ("migration layout",), "unchecked"),
@@ -104,7 +106,7 @@ class HalfDone(Value):
 
 
 async def begin_change(
-    deployment: Deployment,
+    deployment: Session,
     command: str,
     state: State | None = None,
     *,
@@ -115,9 +117,9 @@ async def begin_change(
     ``first`` is a repair that must not wait for unreachable hosts. It runs before the guards that need those hosts.
     """
     guards, unfinished, spec = GUARDS[command], deployment.unfinished, deployment.spec
-    state = state or await deployment.observe()
+    state = state or await current_state(deployment)
     require_unlocked(state.observed)
-    file_was_applied = unfinished.was_applied(spec)
+    file_was_applied = not deployment.edit.waits
     observed_migration = await migration_facts(deployment, state) if guards.waits_for else None
 
     def check_records() -> None:
@@ -134,7 +136,7 @@ async def begin_change(
         ):
             what, advice_text = partner_texts(deployment.file, partner)
             raise RefusedError(what, where=str(deployment.file), next=advice_text)
-        if file_was_applied and not unfinished.was_applied(spec) and guards.identity != "unchecked":
+        if file_was_applied and deployment.edit.waits and guards.identity != "unchecked":
             raise RefusedError(
                 tr("another command applied a different deployment file in the meantime"),
                 where=str(deployment.file),
@@ -147,13 +149,13 @@ async def begin_change(
             refuse_conflict(deployment)
 
     check_records()
-    deployment.guards = check_under_lock
+    deployment.allow_changes(check_under_lock)
     if first:
         await first(state)
     if guards.hosts != "any":
         require_majority(deployment, state)
     if guards.hosts == "all":
-        deployment.require_all_hosts(state, _WHY_ALL.get(command, ""))
+        require_all_hosts(deployment, state, _WHY_ALL.get(command, ""))
     if guards.identity == "file":
         check_hosts(state)
         check_identity(state.desired, state.observed, state.identity)

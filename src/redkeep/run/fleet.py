@@ -30,11 +30,16 @@ from redkeep.planning.placing.placement import PlacedNode
 from redkeep.wire.client import Client, Login, Opener
 from redkeep.wire.nodeview import observe, unreachable
 from redkeep.wire.replies import flat_map
+from redkeep.wire.tls import client_context
 
 #: Seconds a server may take to answer before it counts as unreachable.
 NODE_TIMEOUT = 5.0
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class _Unconfirmed(HostUnreachable):
+    """See ``Fleet.unconfirmed``."""
 
 
 def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
@@ -75,6 +80,7 @@ class Fleet:
     twin_tls: ssl.SSLContext | None = None
     #: the application hosts of ``endpoint`` (``proxies.py``)
     proxies: Sessions = field(default_factory=Sessions)
+    _trusted: tuple[bytes, dict[str, str], bool] | None = None
     _clients: dict[str, Client] = field(default_factory=dict)
     _preconnected: dict[str, Connection] = field(default_factory=dict)
 
@@ -86,6 +92,46 @@ class Fleet:
     def pending(self) -> list[str]:
         """The hosts that an early view has not waited for (``open_for_look``)."""
         return [name for name, error in self.failed.items() if isinstance(error, HostPending)]
+
+    def add(self, sessions: Sessions) -> None:
+        self.hosts |= sessions.hosts
+        self.failed |= sessions.failed
+
+    def leave_unconfirmed(self, names: Iterable[str]) -> None:
+        reason = tr("not contacted: no deployment file on this computer lists this host")
+        self.failed |= {name: _Unconfirmed(reason) for name in names}
+
+    @property
+    def unconfirmed(self) -> frozenset[str]:
+        """The removed hosts that only the records on other hosts list. Redkeep does not connect to them."""
+        return frozenset(name for name, error in self.failed.items() if isinstance(error, _Unconfirmed))
+
+    def log_in_as(self, admin: Login, old: Login, old_addresses: Mapping[str, str]) -> None:
+        """``old`` is for the nodes of ``old_addresses``, which are not taken over yet."""
+        self.login, self.logins, self.old_addresses = (
+            admin,
+            dict.fromkeys(old_addresses, old),
+            dict(old_addresses),
+        )
+
+    def trust(self, ca: bytes, hosts: Mapping[str, HostFacts | Unreachable], *, tls: bool) -> None:
+        """Sets the TLS contexts. Each server is verified with the certificate files on its host, read over SSH.
+
+        A server that still uses its previous certificate also passes: that one has the same CA and the same host name.
+        """
+        files = {
+            n: f.certificates for n, f in hosts.items() if tls and isinstance(f, HostFacts) and f.certificates
+        }
+        if self._trusted == (ca, files, tls):
+            return
+        self._trusted = ca, files, tls
+        self.tls = client_context(ca) if ca and tls else None
+        self.twin_tls = client_context(ca) if ca and not tls else None
+        self.host_tls = {}
+        for name, certificates in files.items():
+            # If the files are damaged, the server is verified with the deployment's CA alone.
+            with contextlib.suppress(ssl.SSLError, ValueError):
+                self.host_tls[name] = client_context(ca + certificates.encode(), check_hostname=True)
 
     def none_reachable_error(self) -> HostUnreachable:
         """Returns the error for when no host is reachable. The cause is then most likely on this computer."""

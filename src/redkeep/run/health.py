@@ -21,6 +21,7 @@ from redkeep.model.health import MIGRATION_IN_ORDER, NO_HALF_RESTORE, Condition,
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.observe.healthprobes import logged_in_sentinels, try_write
+from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.health.backups import backup_conditions, last_backup_condition
 from redkeep.planning.health.behind import behind_conditions
@@ -39,14 +40,16 @@ from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.migration.texts import status_of
 from redkeep.planning.planner import steps_left
 from redkeep.planning.switchover import is_primary
+from redkeep.run.applied import as_applied, is_comparable
 from redkeep.run.backuptimes import backup_times
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet
 from redkeep.run.loadfailures import recovery_conditions
 from redkeep.run.migration.observing import migration_facts
+from redkeep.run.observing import current_state
 from redkeep.run.postponed import Postponing
 from redkeep.run.proxyhealth import proxy_conditions
 from redkeep.run.removedhosts import RemovedHosts
+from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for
 from redkeep.state.lock import lock_holder
 from redkeep.state.unfinished import restore_status
@@ -72,18 +75,30 @@ class Assessment(Value):
 
 
 async def assess(
-    deployment: Deployment, state: State, removed: RemovedHosts | None = None, *, stale: bool = False
+    deployment: Session,
+    state: State,
+    removed: RemovedHosts | None = None,
+    *,
+    stale: bool = False,
+    applied: tuple[Session, State] | None = None,
 ) -> Assessment:
-    """Judges the deployment. With ``stale``, the nodes in ``state`` are out of date, and are asked again."""
+    """Judges the deployment against the file that was applied last, whatever edit waits.
+
+    With ``stale``, the nodes in ``state`` are out of date, and are asked again. ``applied`` is the result of
+    ``as_applied``, if the caller has it already.
+    """
+    if stale:  # backups are set up last
+        state = await current_state(deployment, state, hosts=bool(deployment.spec.backup), engine=False)
+    repairs = only_repairs(deployment, state)
+    deployment, state = applied or await as_applied(deployment, state)
     fleet, spec = deployment.fleet, deployment.spec
-    if stale:
-        state = await deployment.observe(hosts=bool(spec.backup), engine=False)  # backups are set up last
+    hosts = {name: host for name, host in fleet.reachable_hosts.items() if name in state.observed.hosts}
     state = replace(state, observed=replace(state.observed, left_out=frozenset()))
     facts = await migration_facts(deployment, state)
     migration = status_of(facts, running=bool(lock_holder(state.observed)[1])) if facts else None
     conditions, backup, of_proxies = await asyncio.gather(
         _serving(fleet, state, migration),
-        backup_times(deployment, fleet.reachable_hosts),
+        backup_times(deployment, hosts),
         proxy_conditions(deployment, state),
     )
     conditions += [
@@ -93,7 +108,7 @@ async def assess(
         *limit_conditions(state.observed, conditions),
         *_certificate_conditions(state.observed),
     ]
-    if deployment.unfinished.was_applied(spec):  # an edited file can ask for other ports
+    if is_comparable(deployment):
         conditions += open_port_conditions(state.desired, state.observed)
     if not (migration and migration.reshaped):
         conditions += await recovery_conditions(fleet, state.desired, state.observed)
@@ -115,19 +130,15 @@ async def assess(
             Condition("deployment", tr("removed hosts run no servers"), "no", text, Run("apply"))
         )
     conditions += _change_conditions(deployment, state, migration)
-    postponing = Postponing(deployment.unfinished.requests, facts, only_repairs(deployment, state))
+    postponing = Postponing(deployment.unfinished.requests, facts, repairs)
     health = Health(tuple(map(postponing.condition, conditions)), migrating=migration is not None)
     return Assessment(health, backup, migration, postponing)
 
 
-def only_repairs(deployment: Deployment, state: State) -> bool:
+def only_repairs(deployment: Session, state: State) -> bool:
     """Whether ``apply`` would enter by the row "apply (repair)" of the door."""
     unfinished = deployment.unfinished
-    return (
-        MIGRATE in unfinished.requests
-        and unfinished.was_applied(deployment.spec)
-        and bool(pending_steps(state))
-    )
+    return MIGRATE in unfinished.requests and not deployment.edit.waits and bool(pending_steps(state))
 
 
 async def readiness(fleet: Fleet, desired: Desired, observed: Observed) -> list[Condition]:
@@ -228,15 +239,13 @@ def _certificate_conditions(observed: Observed) -> Iterator[Condition]:
             yield Condition("deployment", title, "no", text, Run("apply"))
 
 
-def _backups_expected(deployment: Deployment, backup: BackupTimes) -> bool:
-    """False if the section ``backup`` was added to the deployment file, and has not been applied yet."""
-    return bool(backup.snapshot or backup.scheduled_since) or deployment.unfinished.was_applied(
-        deployment.spec
-    )
+def _backups_expected(deployment: Session, backup: BackupTimes) -> bool:
+    """The section ``backup`` might have been added since an ``apply`` whose file is unknown."""
+    return bool(backup.snapshot or backup.scheduled_since) or not deployment.edit.waits
 
 
 def _change_conditions(
-    deployment: Deployment, state: State, migration: MigrationStatus | None
+    deployment: Session, state: State, migration: MigrationStatus | None
 ) -> Iterator[Condition]:
     """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
     _, holder = lock_holder(state.observed)
@@ -253,12 +262,17 @@ def _change_conditions(
         yield Condition.unless(problem, "deployment", MIGRATION_IN_ORDER, command=migration.next)
         return
     title, observed = tr("the deployment matches its file"), state.observed
-    if (
-        holder
-        or behind.keys() & observed.hosts.keys()
-        or not deployment.unfinished.was_applied(deployment.spec)
-    ):
+    if holder or behind.keys() & observed.hosts.keys():
         return  # differences are expected
+    if not is_comparable(deployment):
+        if deployment.unfinished.has_applied_file:
+            text = tr(
+                "the file was edited, and the hosts' record does not tell the applied one, so changes by hand cannot "
+                "be found. To see all differences: {plan}",
+                plan=Run("plan"),
+            )
+            yield Condition("deployment", title, "unknown", text, Run("plan"))
+        return
     # Another version of Redkeep wrote other files and settings. That is no fault, so only other differences count.
     state = replace(state, desired=replace(state.desired, proxies=()))  # proxies have conditions of their own
     # An interrupted restore has changed users and settings on purpose, and apply would let applications in.

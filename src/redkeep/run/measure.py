@@ -20,9 +20,10 @@ from redkeep.meter.load import AppAccess, Audit, Connect, Load, WriteStream, aud
 from redkeep.model.advice import Run
 from redkeep.model.slots import hash_tag
 from redkeep.model.topology import NodeView
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import is_primary
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for
 from redkeep.wire.client import Client
 
@@ -37,9 +38,7 @@ _RESUME_LIMIT = 30.0
 _KEYS_PER_UNLINK = 1000
 
 
-async def current_primaries(
-    deployment: Deployment, state: State
-) -> dict[str, tuple[DesiredNode, int | None]]:
+async def current_primaries(deployment: Session, state: State) -> dict[str, tuple[DesiredNode, int | None]]:
     """Returns shard name -> its current primary and its first slot (``None`` outside a Cluster), sorted by shard."""
     servers = state.desired.servers
     observed = replace(state.observed, nodes=await deployment.fleet.views(servers))
@@ -60,7 +59,7 @@ def new_hash_tags(slots: Mapping[str, int | None]) -> dict[str, str]:
     return {name: hash_tag(slot, f"{time.time_ns()}-") for name, slot in slots.items()}
 
 
-def app_access(deployment: Deployment, state: State) -> AppAccess:
+def app_access(deployment: Session, state: State) -> AppAccess:
     """Returns how an application reaches the deployment."""
     spec = deployment.spec
     encrypted = any(n.network.tls for n in state.desired.servers)
@@ -76,7 +75,7 @@ def app_access(deployment: Deployment, state: State) -> AppAccess:
 
 
 def connector_for_load(
-    deployment: Deployment, state: State, *, avoid: Collection[str] = ()
+    deployment: Session, state: State, *, avoid: Collection[str] = ()
 ) -> tuple[Connect, str]:
     """Returns the function that connects the test clients, and a text that says where they run.
 
@@ -92,12 +91,12 @@ def connector_for_load(
     return _connect_from(deployment, app, name), name
 
 
-def _connect_from(deployment: Deployment, app: AppAccess, host: str) -> Connect:
+def _connect_from(deployment: Session, app: AppAccess, host: str) -> Connect:
     tls = deployment.fleet.tls if app.ca else None
     return partial(connect_from_host, access=app, from_host=deployment.fleet.hosts[host], tls=tls)
 
 
-async def is_healthy(deployment: Deployment, state: State) -> bool:
+async def is_healthy(deployment: Session, state: State) -> bool:
     """Whether every node answers, every replica is connected to its primary, and there is one primary per shard."""
     views = await deployment.fleet.views(state.desired.nodes)
     reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
@@ -121,7 +120,7 @@ async def wait_until(
 
 
 @contextlib.asynccontextmanager
-async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator[dict[str, Client]]:
+async def primary_clients(deployment: Session, state: State) -> AsyncIterator[dict[str, Client]]:
     """Yields shard name -> a new connection to its primary, as the application's user, to read and remove test keys."""
     clients: dict[str, Client] = {}
     try:
@@ -155,7 +154,7 @@ async def remove_test_keys(clients: dict[str, Client], streams: list[WriteStream
 
 @contextlib.asynccontextmanager
 async def cleanup_on_error(
-    deployment: Deployment, state: State, streams: list[WriteStream], *, keep: bool
+    deployment: Session, state: State, streams: list[WriteStream], *, keep: bool
 ) -> AsyncIterator[None]:
     """If the block fails or is cancelled, tries briefly to remove the test keys, unless ``keep`` is set.
 
@@ -183,7 +182,7 @@ class ProbeResult:
 
 @contextlib.asynccontextmanager
 async def probing(
-    deployment: Deployment, state: State, slots: Mapping[str, int | None]
+    deployment: Session, state: State, slots: Mapping[str, int | None]
 ) -> AsyncIterator[ProbeResult]:
     """Writes test keys while the block runs, then checks and removes them. ``slots`` maps each shard to a slot or None.
 

@@ -12,22 +12,21 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
-from redkeep.errors import RefusedError, WireError
+from redkeep.errors import WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import listeners
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.hostscripts import invocation
-from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.layout import Layout, NodePaths
+from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.oldservers.members import existing_members, first_nodes, local_address, reported_nodes
 from redkeep.planning.oldservers.obstacles import USES_TLS, cannot_take_over, modules_of, obstacles
 from redkeep.planning.oldservers.sharedlogin import predates_users
 from redkeep.planning.oldservers.starters import OldServer, find_starters, own_unit
-from redkeep.planning.placing.membership import Membership, StoredMembership
+from redkeep.planning.placing.membership import StoredMembership
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.planning.takeover import cannot_log_in
 from redkeep.run.fleet import NODE_TIMEOUT, Fleet
@@ -104,37 +103,6 @@ async def find_members(
     if not any(port_of(name) == spec.port for name in views):
         return None  # ``old_nodes`` reports the wrong port
     return members or existing_members(spec.model_copy(update={"mode": "standalone"}), views)
-
-
-def old_nodes(
-    membership: Membership, layout: Layout, hosts: Mapping[str, HostFacts | Unreachable]
-) -> frozenset[str]:
-    """Returns the nodes not yet taken over.
-
-    Raises ``RefusedError`` if such a node is down, because the server that replaces it would start without data.
-    """
-    old = set()
-    for node in membership.nodes:
-        facts = hosts[node.host]
-        if not isinstance(facts, HostFacts):
-            continue
-        if layout.node(node.port, sentinel=node.kind == "sentinel").own_config in facts.existing_paths:
-            continue
-        if not any(sock.port == node.port for sock in facts.listeners):
-            raise RefusedError(
-                tr(
-                    "no {kind} listens on port {port} of {host}, but the deployment file expects one",
-                    kind=tr(node.kind),
-                    port=node.port,
-                    host=node.host,
-                ),
-                where=node.name,
-                next=tr(
-                    "start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file"
-                ),
-            )
-        old.add(node.name)
-    return frozenset(old)
 
 
 async def with_details(

@@ -18,18 +18,20 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Note
 from redkeep.model.migrateadvice import migrate_instead, source_url
+from redkeep.planning.derive import State
 from redkeep.planning.growth.runningform import running_form
 from redkeep.planning.hostfiles.acl import account_role
 from redkeep.planning.hostfiles.quoting import check_secret
-from redkeep.planning.placing.membership import plan_membership
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet, layout_for
+from redkeep.run.observing import current_state
 from redkeep.run.proxies import Proxies
+from redkeep.run.session import Session
 from redkeep.run.waiting import REPORT_TO
 from redkeep.state import format0, members
 from redkeep.state.hostrecords import read_host_records
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.hostsecrets import load_from_hosts
+from redkeep.state.secrets.keyring import Keyring
 from redkeep.state.secrets.passwords import (
     read_external,
     require_same_backup_key,
@@ -59,11 +61,11 @@ async def open_deployment(
     proxies: bool = False,
     reads_accounts: bool = False,
     as_running: bool = False,
-) -> AsyncIterator[Deployment]:
+) -> AsyncIterator[Session]:
     """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
     If ``save_state`` is true, new passwords and certificates are saved in the local state (``.redkeep/``). Otherwise
-    they exist only in memory. A new deployment saves nothing until ``Deployment.save_secrets`` is called.
+    they exist only in memory. A new deployment saves nothing until ``Keyring.save`` is called.
 
     ``base`` is a temporary folder for the servers of ``redkeep demo``. To take over a deployment that was set up by
     hand, pass its application password as ``adopt``. With ``proxies``, the application hosts of ``endpoint`` are
@@ -72,7 +74,7 @@ async def open_deployment(
     Only with ``reads_accounts`` are the passwords of accounts read from their sources. Redkeep does not log in with them,
     so other commands must work without them.
 
-    With ``as_running``, ``Deployment.spec`` leaves out an edit of ``mode`` or ``tls`` that no ``apply`` has begun.
+    With ``as_running``, ``Session.spec`` leaves out an edit of ``mode`` or ``tls`` that no ``apply`` has begun.
 
     Raises ``NewerRecord`` or ``DamagedRecord``; see ``state/hostrecords.py``.
     """
@@ -115,7 +117,7 @@ async def open_deployment(
         members.read(local_state)  # refuse an unreadable file before anything is saved
         unfinished = Unfinished(hosts, layout, local_state)
         unfinished.load(records)
-        if as_running and not unfinished.was_applied(spec):
+        if as_running and unfinished.edit(spec).waits:
             spec = running_form(spec, records.identities.values())
         await load_from_hosts(local_state, records.secrets, hosts, layout)
         stored = local_state.load_secrets()
@@ -133,22 +135,18 @@ async def open_deployment(
             secrets_file = with_backup_key(secrets_file, replaceable=destroyed)
             if save_state:  # destroy and the commands that only look do not use the key
                 require_same_backup_key(secrets_file)
-        membership = plan_membership(spec, None)
-        deployment = Deployment(
+        deployment = Session(
             spec,
             file,
             local_state,
-            secrets_file,
-            membership,
+            Keyring(local_state, secrets_file, saves=save_state),
             fleet,
-            save_state,
-            unfinished,
             Proxies(spec, fleet, local_state, approve if proxies else None),
+            unfinished,
             temporary=base is not None,
-            takes_over=adopt is not None,
         )
         yield deployment
-        if deployment.guards and systemd:
+        if deployment.may_change and systemd:
             await asyncio.gather(*map(_sync_disks, fleet.reachable_hosts.values()))
 
 
@@ -166,10 +164,10 @@ async def open_for_look(
     spec: Spec,
     file: Path,
     approve: Approve,
-    suffices: Callable[[Deployment, State], bool],
+    suffices: Callable[[Session, State], bool],
     *,
     proxies: bool = False,
-) -> AsyncIterator[tuple[Deployment, State | None]]:
+) -> AsyncIterator[tuple[Session, State | None]]:
     """Like ``open_deployment``, but while a minority of the hosts is silent, first observes the others.
 
     If that early view ``suffices``, it is yielded, and ``fleet.pending`` has the silent hosts. Otherwise these get their
@@ -189,7 +187,7 @@ async def open_for_look(
                         spec, file, save_state=False, approve=approve, sessions=early, as_running=True
                     )
                 )
-                state = await deployment.observe()
+                state = await current_state(deployment)
         if state and _records_agree(deployment, state) and suffices(deployment, state):
             await sessions.stop_connecting()
             yield deployment, state
@@ -200,7 +198,7 @@ async def open_for_look(
             yield deployment, None
 
 
-def _records_agree(deployment: Deployment, state: State) -> bool:
+def _records_agree(deployment: Session, state: State) -> bool:
     """Whether most hosts have the same passwords and members. The silent hosts then cannot outvote them."""
     paths, facts = (deployment.layout.secrets, deployment.layout.identity), state.observed.facts.values()
     digests = {tuple(each.digests.get(path) for path in paths) for each in facts}

@@ -8,22 +8,25 @@ from redkeep.errors import RefusedError, SpecError
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.topology import Unreachable
+from redkeep.planning.derive import State
 from redkeep.planning.health.replaced import before_giving_up, replacement
 from redkeep.planning.identity import identities, removal_reports
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.switchover import is_writable
+from redkeep.run.missinghosts import require_reachable
+from redkeep.run.session import Session
 
 
-def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
+def refuse_outdated_adopted_file(deployment: Session, state: State) -> None:
     """Raises ``RefusedError`` if Redkeep already operates the servers with another deployment file.
 
     This applies to a file with ``adopted: true``, which describes servers that were set up by hand. Applying that file
     would reset all settings that it omits.
     """
     if (
-        deployment.takes_over
+        state.request.takes_over
         and not state.observed.adopted
         and identities(state.observed.hosts)
-        and not deployment.unfinished.was_applied(deployment.spec)
+        and deployment.edit.waits
     ):
         raise RefusedError(
             tr(
@@ -38,7 +41,7 @@ def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
         )
 
 
-def require_majority(deployment: Deployment, state: State) -> None:
+def require_majority(deployment: Session, state: State) -> None:
     """Raises ``RefusedError`` if too few hosts are reachable, or if the hosts' records conflict.
 
     Each host stores a record of the deployment (``Identity``). An unreachable host might have a newer record and newer
@@ -65,7 +68,7 @@ def require_majority(deployment: Deployment, state: State) -> None:
                 apply=Run("apply", "--remove", name),
             ),
         )
-    members = newest.hosts.keys() - deployment.lost_hosts - deployment.unconfirmed_hosts
+    members = newest.hosts.keys() - state.request.lost - deployment.fleet.unconfirmed
     down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
     recorded = [name for name in members if name in records]
     if down and len(recorded) <= len(down):
@@ -92,7 +95,19 @@ def require_majority(deployment: Deployment, state: State) -> None:
     refuse_conflict(deployment)
 
 
-def refuse_conflict(deployment: Deployment) -> None:
+def require_all_hosts(deployment: Session, state: State, why: str = "", *, in_use: bool = True) -> None:
+    """Raises ``HostUnreachable`` if any host of the deployment file is unreachable, except those left out."""
+    can_write = is_writable(state.desired, state.observed)
+    impact = tr("applications can write") if can_write else tr("applications probably cannot write")
+    hosts = {
+        name: facts for name, facts in state.observed.hosts.items() if name not in state.request.left_out
+    }
+    replaced = replacement(state.desired, state.observed) if in_use else None
+    impact = impact if in_use and not replaced else ""
+    require_reachable(deployment.spec, deployment.file, deployment.fleet, hosts, impact, why, replaced)
+
+
+def refuse_conflict(deployment: Session) -> None:
     if deployment.unfinished.conflict:
         raise RefusedError(
             tr("two computers applied different deployment files, each to some of the hosts"),

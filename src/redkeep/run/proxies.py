@@ -11,7 +11,7 @@ import os
 import re
 import socket
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from redkeep.errors import HostError, HostUnreachable
@@ -24,15 +24,14 @@ from redkeep.hosts.shell import sections
 from redkeep.hostscripts import invocation, script
 from redkeep.install.apt import STATE_DIR
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
+from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.privateranges import is_public
 from redkeep.model.proxy import OLDEST_HAPROXY, ProxyRecord, ProxyReport
 from redkeep.model.topology import ProxyView, Unreachable
 from redkeep.planning.hostfiles.haproxy import STATE_ADDRESS
 from redkeep.planning.hostfiles.layout import ROOT_BASE, ProxyLayout
-from redkeep.planning.placing.networks import detect_addresses
+from redkeep.planning.proxyfacts import ProxyFacts
 from redkeep.run.fleet import Fleet
 from redkeep.state import members
 from redkeep.state.localstate import LocalState
@@ -47,6 +46,8 @@ class Proxies:
     local_state: LocalState
     #: ``None`` for commands that need no proxy: an application host that is down must not delay them
     approve: Approve | None = None
+    #: false if ``spec`` comes from the hosts: only the connections that are open already are used
+    connects: bool = True
     views: dict[str, ProxyView | Unreachable] = field(default_factory=dict)
     #: what the deployment's hosts have recorded
     recorded: Mapping[str, ProxyRecord] = field(default_factory=dict)
@@ -72,16 +73,17 @@ class Proxies:
 
     async def observe(
         self, recorded: Mapping[str, ProxyRecord], confirmed: Collection[str], lost: Collection[str]
-    ) -> None:
+    ) -> ProxyFacts:
         """``confirmed`` are the hosts that the operator gave to --remove, and ``lost`` those given to --lost."""
         self.recorded = recorded
         if self.approve is None:
-            return
+            return ProxyFacts(recorded)
         in_file = self.in_file
         removed = {name: r for name, r in recorded.items() if name not in in_file and name not in lost}
         await self._connect(in_file, removed, confirmed, self.approve)
         names = [*in_file, *removed]
         self.views = dict(zip(names, await asyncio.gather(*map(self._view, names)), strict=True))
+        return ProxyFacts(recorded, in_file, self.views, {name: self.layout(name) for name in names})
 
     async def _connect(
         self,
@@ -105,7 +107,9 @@ class Proxies:
                 sessions.failed[name] = HostUnreachable(
                     tr("the host `local` is the computer {computer}", computer=computer)
                 )
-            elif name in removed and name not in confirmed and known.get(name) != record:
+            elif not self.connects or (
+                name in removed and name not in confirmed and known.get(name) != record
+            ):
                 # Its address comes from the deployment's hosts, which might be compromised.
                 self.unconfirmed.add(name)
                 sessions.failed[name] = HostUnreachable(tr("it was added from another computer"))
@@ -123,29 +127,6 @@ class Proxies:
             return await look(self.fleet.proxies.hosts[name], self.layout(name))
         except HostError as failure:
             return Unreachable(failure.what)
-
-    def records(self, *, public_servers: bool) -> dict[str, ProxyRecord]:
-        """Returns what the hosts are to record. A removed proxy stays in the record while it cannot be reached.
-
-        The plan removes a reachable one before it writes the record. ``public_servers`` means that proxies connect to
-        public addresses.
-        """
-        if self.approve is None:
-            return dict(self.recorded)
-        records = {n: r for n, r in self.recorded.items() if isinstance(self.views.get(n), Unreachable)}
-        for host in self.spec.endpoint.hosts if self.spec.endpoint else ():
-            record, view = self.in_file[host.name], self.views[host.name]
-            if isinstance(view, Unreachable):
-                records.setdefault(host.name, record)
-                continue
-            entry = HostSpec(name=host.name, ssh=record.ssh)
-            found = detect_addresses(
-                next((h for h in self.spec.hosts if h.name == host.name), entry), view.facts
-            )
-            public = host.public or found.public or (entry.ssh_host if is_public(entry.ssh_host) else "")
-            addresses = dict.fromkeys((found.private, public if public_servers else host.public))
-            records[host.name] = replace(record, addresses=tuple(filter(None, addresses)))
-        return records
 
 
 async def look(host: Host, layout: ProxyLayout) -> ProxyView:

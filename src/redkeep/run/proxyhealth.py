@@ -15,6 +15,7 @@ from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK, Condition
 from redkeep.model.proxy import OLD_SERVER, ProxyReport
 from redkeep.model.topology import Observed, ProxyView, Unreachable
 from redkeep.observe.healthprobes import try_write
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredProxy
 from redkeep.planning.endpoint import reachable_proxies, update_reason
 from redkeep.planning.hostfiles.acl import WATCH
@@ -22,10 +23,10 @@ from redkeep.planning.migration.facts import OldView
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.migration.texts import repairing_command
 from redkeep.planning.switchover import is_primary
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.migration.observing import facts_in
 from redkeep.run.migration.storing import stored_migration
 from redkeep.run.proxies import ask_proxy
+from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for
 from redkeep.state.lock import lock_holder
 from redkeep.wire.client import Client, Login
@@ -35,13 +36,13 @@ _SETTLE_S = 2.5
 _TIMEOUT_S = 3.0
 
 
-def repair_command(deployment: Deployment, state: State) -> str:
+def repair_command(deployment: Session, state: State) -> str:
     """During a migration ``apply`` is refused, but every step of the migration repairs the proxies."""
     migration = stored_migration(deployment)
     return repairing_command(facts_in(state, migration, OldView())) if migration else Run("apply")
 
 
-async def proxy_conditions(deployment: Deployment, state: State) -> list[Condition]:
+async def proxy_conditions(deployment: Session, state: State) -> list[Condition]:
     """Leaves out the proxies that were only added to the deployment file, and have not been applied yet."""
     desired, observed = state.desired, state.observed
     migration, command = deployment.unfinished.requests.get(MIGRATE), repair_command(deployment, state)
@@ -53,7 +54,7 @@ async def proxy_conditions(deployment: Deployment, state: State) -> list[Conditi
         *(write_problem(deployment, state, observed, proxy, view) for proxy, view in proxies)
     )
     comparable = (
-        deployment.unfinished.was_applied(deployment.spec)
+        not deployment.edit.waits
         and not (lock_holder(observed)[1] or deployment.unfinished.upgraded)
         and len(observed.facts) == len(observed.hosts)
     )
@@ -91,7 +92,7 @@ async def proxy_conditions(deployment: Deployment, state: State) -> list[Conditi
     return conditions
 
 
-def _unreachable(deployment: Deployment, state: State) -> Iterator[Condition]:
+def _unreachable(deployment: Session, state: State) -> Iterator[Condition]:
     for proxy in state.desired.proxies:
         view = state.observed.proxies[proxy.host]
         if proxy.files and proxy.host in deployment.proxies.recorded and isinstance(view, Unreachable):
@@ -104,7 +105,7 @@ def _unreachable(deployment: Deployment, state: State) -> Iterator[Condition]:
 
 
 async def _silent_nodes(
-    deployment: Deployment, observed: Observed, proxy: DesiredProxy, view: ProxyView
+    deployment: Session, observed: Observed, proxy: DesiredProxy, view: ProxyView
 ) -> list[str]:
     """Returns the nodes that answer Redkeep, but twice in a row not the proxy."""
 
@@ -117,14 +118,14 @@ async def _silent_nodes(
     return sorted(silent(view.report) & silent(await _ask(deployment, proxy)))
 
 
-async def _ask(deployment: Deployment, proxy: DesiredProxy) -> ProxyReport | None:
+async def _ask(deployment: Session, proxy: DesiredProxy) -> ProxyReport | None:
     with suppress(HostError):
         return await ask_proxy(deployment.fleet.proxies.hosts[proxy.host], proxy.layout)
     return None
 
 
 async def write_problem(
-    deployment: Deployment, state: State, observed: Observed, proxy: DesiredProxy, view: ProxyView
+    deployment: Session, state: State, observed: Observed, proxy: DesiredProxy, view: ProxyView
 ) -> str:
     """Says why a write through the proxy does not reach the primary, even after a moment.
 
@@ -169,7 +170,7 @@ async def write_problem(
 
 
 async def _try_write(
-    deployment: Deployment, observed: Observed, proxy: DesiredProxy, port: int, target: str
+    deployment: Session, observed: Observed, proxy: DesiredProxy, port: int, target: str
 ) -> str:
     """Uses the user with the fewest rights, because the application host sees its password."""
     opener = partial(

@@ -14,8 +14,9 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
+from redkeep.planning.derive import State
 from redkeep.planning.identity import hosts_with_old_servers
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 from redkeep.state import members
 
 #: The timeout is short, because most removed hosts never answer.
@@ -48,7 +49,7 @@ class RemovedHosts:
 
 
 @contextlib.asynccontextmanager
-async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]:
+async def contact_removed(deployment: Session) -> AsyncIterator[RemovedHosts]:
     """Starts connecting to removed hosts, but only to those that were once in a deployment file on this computer."""
     in_file = {h.name for h in deployment.spec.hosts}
     entries = {n: e for n, e in members.read(deployment.local_state).hosts.items() if n not in in_file}

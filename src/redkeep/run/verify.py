@@ -21,12 +21,13 @@ from redkeep.messages import joined, tr
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.switchover import is_primary
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.health import readiness
 from redkeep.run.proxyhealth import write_problem
+from redkeep.run.session import Session
 from redkeep.run.snapshots import save_snapshot
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.wire.client import Client
@@ -61,7 +62,7 @@ class Verified:
         return {"ok": self.ok, "checks": [c.as_json() for c in self.checks]}
 
 
-async def verify(deployment: Deployment, state: State, *, seconds: float, waited: float = 0) -> list[Check]:
+async def verify(deployment: Session, state: State, *, seconds: float, waited: float = 0) -> list[Check]:
     """Repeats the checks until all pass or ``seconds`` have passed. Returns the last results."""
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
@@ -74,11 +75,11 @@ async def verify(deployment: Deployment, state: State, *, seconds: float, waited
         if checks:
             views = await deployment.fleet.views(desired.nodes)
         conditions = await readiness(
-            deployment.fleet, desired, Observed(state.observed.hosts, views, left_out=deployment.left_out)
+            deployment.fleet, desired, Observed(state.observed.hosts, views, left_out=state.request.left_out)
         )
         checks = [Check(c.name, c.answer == "yes", c.text) for c in conditions]
         if all(c.ok for c in checks):
-            checks += await _check_writes(deployment, desired, views)
+            checks += await _check_writes(deployment, state, views)
             checks += await _check_proxies(deployment, state, Observed({}, views))
         return all(c.ok for c in checks) or Pending(
             next((c.text for c in conditions if c.answer != "yes"), "")
@@ -96,7 +97,7 @@ async def verify(deployment: Deployment, state: State, *, seconds: float, waited
 
 
 async def _retry_failed_snapshots(
-    deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable]
+    deployment: Session, desired: Desired, views: Mapping[str, NodeView | Unreachable]
 ) -> bool:
     """Lets each server whose last snapshot failed take another one. Returns whether there was such a server.
 
@@ -118,7 +119,7 @@ async def _retry_failed_snapshots(
 
 
 async def _check_writes(
-    deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable]
+    deployment: Session, state: State, views: Mapping[str, NodeView | Unreachable]
 ) -> list[Check]:
     """Writes, reads and deletes a key on every shard, at its primary's announced address, as the application's user."""
     observed, semaphore = Observed({}, views), asyncio.Semaphore(32)
@@ -126,12 +127,14 @@ async def _check_writes(
     async def check(node: DesiredNode) -> Check:
         cluster = observed.views[node.name].cluster
         async with semaphore:
-            return await _check_write(deployment, node, cluster.me.slots if cluster else ())
+            return await _check_write(deployment, state, node, cluster.me.slots if cluster else ())
 
-    return await asyncio.gather(*(check(node) for node in desired.servers if is_primary(observed, node)))
+    return await asyncio.gather(
+        *(check(node) for node in state.desired.servers if is_primary(observed, node))
+    )
 
 
-async def _check_proxies(deployment: Deployment, state: State, observed: Observed) -> list[Check]:
+async def _check_proxies(deployment: Session, state: State, observed: Observed) -> list[Check]:
     proxies = list(reachable_proxies(state.desired, state.observed))
     problems = await asyncio.gather(*(write_problem(deployment, state, observed, *each) for each in proxies))
     return [
@@ -140,16 +143,16 @@ async def _check_proxies(deployment: Deployment, state: State, observed: Observe
     ]
 
 
-def _last_host(deployment: Deployment) -> str:
-    return [node.host for node in deployment.placement.servers if node.host not in deployment.left_out][-1]
+def _last_host(state: State) -> str:
+    return [node.host for node in state.placement.servers if node.host not in state.request.left_out][-1]
 
 
-def _client_host(deployment: Deployment) -> tuple[Host, str]:
+def _client_host(deployment: Session, state: State) -> tuple[Host, str]:
     """Returns the host from which the test key is written, and its name for messages.
 
     That is this computer if the deployment is local, or if the deployment file sets ``clients: public``.
     """
-    name = _last_host(deployment)
+    name = _last_host(state)
     if deployment.spec.is_local:
         return deployment.fleet.hosts[name], _HERE
     if deployment.spec.clients == "public":
@@ -157,20 +160,22 @@ def _client_host(deployment: Deployment) -> tuple[Host, str]:
     return deployment.fleet.hosts[name], name
 
 
-async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequence[SlotRange]) -> Check:
-    host, host_name = _client_host(deployment)
+async def _check_write(
+    deployment: Session, state: State, node: DesiredNode, slots: Sequence[SlotRange]
+) -> Check:
+    host, host_name = _client_host(deployment, state)
     check = await _write_from(deployment, node, slots, host, host_name, node.network.for_clients)
     if check.ok or not deployment.spec.allow_from or host_name != _HERE or deployment.spec.is_local:
         return check
     # ``allow_from`` might exclude this computer on purpose, but it never excludes the deployment's hosts.
-    name = _last_host(deployment)
+    name = _last_host(state)
     # A host's way to its own public address is open only if its nodes need it.
     target = node.network.bind[0] if name == node.host else node.network.announce
     return await _write_from(deployment, node, slots, deployment.fleet.hosts[name], name, target)
 
 
 async def _write_from(
-    deployment: Deployment,
+    deployment: Session,
     node: DesiredNode,
     slots: Sequence[SlotRange],
     host: Host,

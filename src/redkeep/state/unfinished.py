@@ -12,7 +12,6 @@ computers made changes, and neither could reach the other's hosts.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 import socket
 import time
@@ -27,6 +26,8 @@ from redkeep.hosts.base import Host
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import BEHIND, Missed, hosts_behind
+from redkeep.model.deploymentfile.digest import digest, digests_without_operator_keys
+from redkeep.model.deploymentfile.edit import Edit, compare
 from redkeep.model.deploymentfile.keyvalues import key_values
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
@@ -129,12 +130,12 @@ class Unfinished:
 
     async def record_applied(self, spec: Spec, missed: Mapping[str, Missed] | None = None) -> None:
         """``missed`` has the hosts that are off, and what they miss of this file."""
-        if not self.was_applied(spec) or self._applied_by != __version__:
+        if not self.has_recorded(spec):
             self._replaced = self._applied_digest, self._applied_by, self.applied
             self._behind_before = hosts_behind(self.requests)
             for host, each in (missed or {}).items():
                 await self.mark_behind([host], each)
-            self._applied_digest, self._applied_by, self.upgraded = _digest(spec), __version__, False
+            self._applied_digest, self._applied_by, self.upgraded = digest(spec), __version__, False
             self.applied = AppliedFile(
                 key_values(spec), f"{user_name()}@{socket.gethostname()}", round(time.time(), 3)
             )
@@ -155,9 +156,23 @@ class Unfinished:
         await self._write()
         self.note_seen()
 
-    def was_applied(self, spec: Spec) -> bool:
-        """Whether the last ``apply`` started with this deployment file."""
-        return self._applied_digest == _digest(spec)
+    def has_recorded(self, spec: Spec) -> bool:
+        """Whether ``record_applied`` has nothing to write. Only that decides by the whole file; all else asks ``edit``."""
+        return (self._applied_digest, self._applied_by) == (digest(spec), __version__)
+
+    @property
+    def has_applied_file(self) -> bool:
+        """False before the first ``apply``, after ``release``, and with the records of format 0."""
+        return bool(self._applied_digest)
+
+    def edit(self, spec: Spec) -> Edit:
+        """Returns how ``spec`` differs from the file with which the last ``apply`` started."""
+        if self._applied_digest == digest(spec):
+            return Edit()
+        if self.applied:
+            return compare(self.applied.keys, key_values(spec))
+        # Releases before 0.2.0 have recorded only the digest.
+        return Edit(unknown=self._applied_digest not in digests_without_operator_keys(spec))
 
     @property
     def switchover(self) -> tuple[PrimaryChange, ...]:
@@ -226,16 +241,6 @@ class Unfinished:
 def unfinished_file(layout: Layout, record: Mapping[str, Any]) -> RemoteFile:
     text = json.dumps(UNFINISHED.numbered(record), indent=2) + "\n"
     return RemoteFile(layout.unfinished, text.encode(), 0o600)
-
-
-def _digest(spec: Spec) -> str:
-    # A file without ``data_dir`` keeps the digest that releases without this key have stored.
-    unused: dict[str, Any] = {"hosts": {i: {"data_dir"} for i, h in enumerate(spec.hosts) if not h.data_dir}}
-    unused |= {} if spec.data_dir else {"data_dir": True}
-    unused |= {} if spec.accounts else {"accounts": True}
-    unused |= {"application": {"enabled"}} if spec.application.enabled else {}
-    unused |= {} if spec.endpoint else {"endpoint": True}
-    return hashlib.sha256(spec.model_dump_json(exclude=unused).encode()).hexdigest()
 
 
 def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:

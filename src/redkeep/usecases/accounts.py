@@ -8,7 +8,7 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.problems import did_you_mean
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.hostfiles.acl import APP, account_role
-from redkeep.run.deployment import Deployment
+from redkeep.run.session import Session
 
 
 def check_account(spec: Spec, name: str) -> None:
@@ -52,7 +52,7 @@ def chosen_account(spec: Spec, name: str, user: str = "app") -> str:
     raise UsageError(tr("the user default is switched off"), where="application.enabled", next=hint)
 
 
-def account_password(deployment: Deployment, name: str) -> str:
+def account_password(deployment: Session, name: str) -> str:
     """Raises ``UsageError`` until ``apply`` has created the account."""
     stored = deployment.local_state.load_secrets()
     if stored is None or account_role(name) not in stored.passwords:

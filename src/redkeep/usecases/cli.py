@@ -24,11 +24,13 @@ from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.confirmed import confirmed_primaries
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ADMIN, APP
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_for_look
+from redkeep.run.session import Session
 from redkeep.usecases.accounts import account_password, chosen_account
 from redkeep.usecases.clilines import lines_by_node
 from redkeep.usecases.clitext import print_readable
@@ -63,7 +65,7 @@ async def cli(
             hint = tr("install one (macOS: brew install redis)")
             raise RefusedError(what, where=error.what, next=hint) from None
 
-    def suffices(deployment: Deployment, state: State) -> bool:
+    def suffices(deployment: Session, state: State) -> bool:
         if named := _named_node(state, words):
             return named.host not in deployment.fleet.pending
         return bool(confirmed_primaries(state.desired, state.observed))
@@ -71,7 +73,7 @@ async def cli(
     async with open_for_look(spec, file, approve, suffices) as (deployment, early):
         deployment.require_created()
         deployment.local_state.ensure()  # writes the CA file, which the client reads
-        spec, state = deployment.spec, early or await deployment.observe()
+        spec, state = deployment.spec, early or await current_state(deployment)
         node, command = await _pick_node(state, words, deployment.fleet)
         if isinstance(view := state.observed.nodes.get(node.name), Unreachable) and view.kind == "timeout":
             emit(

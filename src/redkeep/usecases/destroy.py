@@ -22,17 +22,19 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
 from redkeep.model.topology import HostFacts, ProxyView, Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.migration.record import MIGRATE
+from redkeep.planning.placing.membership import plan_membership
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.run.backuphooks import announce_destruction
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import duplicate_hosts
+from redkeep.run.preconditions import duplicate_hosts, require_all_hosts
 from redkeep.run.removedhosts import contact_removed
+from redkeep.run.session import Session
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.steps.proxies import take_down_proxy
 from redkeep.run.steps.removal import remove_units_script, remove_user_script
@@ -56,7 +58,7 @@ async def destroy(
     *,
     approve: Approve,
     emit: Emit,
-    leave_migration: Callable[[Deployment, State, Approve, Emit], Awaitable[None]],
+    leave_migration: Callable[[Session, State, Approve, Emit], Awaitable[None]],
     delete_data: bool = False,
 ) -> DestroyResult:
     """Destroys the deployment on all reachable hosts, and reports the others.
@@ -70,7 +72,7 @@ async def destroy(
         state = await begin_change(deployment, "destroy")
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
-            deployment.require_all_hosts(state)
+            require_all_hosts(deployment, state)
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
         views = state.observed.proxies
@@ -167,7 +169,7 @@ def _folders_on_data_disks(state: State, hosts: list[str], delete_data: bool) ->
     return sorted(folders)
 
 
-def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
+def _deployed_hosts(deployment: Session, state: State) -> list[str]:
     """Returns the hosts that run one of the deployment's services, or have its identity file (its ID and nodes).
 
     Raises ``RefusedError`` if an identity file has a different deployment ID from the local state.
@@ -194,7 +196,7 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
     ]
 
 
-async def _disable_switchover(deployment: Deployment, state: State, hosts: list[str]) -> None:
+async def _disable_switchover(deployment: Session, state: State, hosts: list[str]) -> None:
     """Disables the switchover that a primary does before it stops. All servers stop, so no replica could take over."""
     create_marker = f"touch {shlex.quote(deployment.layout.taken_down)}"
     await asyncio.gather(*(deployment.fleet.hosts[name].run(create_marker, check=False) for name in hosts))
@@ -209,7 +211,7 @@ async def _disable_switchover(deployment: Deployment, state: State, hosts: list[
     )
 
 
-async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[str, list[str]]:
+async def _old_data_folders(deployment: Session, hosts: list[str]) -> dict[str, list[str]]:
     def script(host: str) -> str:
         data_dir = deployment.spec.data_dir_of(host)
         bases = [deployment.layout.base, *([f"{data_dir}/{deployment.layout.name}"] if data_dir else [])]
@@ -220,7 +222,7 @@ async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[st
     return {name: ls.stdout.splitlines() for name, ls in zip(hosts, results, strict=True) if ls.stdout}
 
 
-async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_to: str) -> list[str]:
+async def take_down(deployment: Session, host: Host, facts: HostFacts, move_to: str) -> list[str]:
     """Stops the deployment's nodes on a host, and moves their folder to ``move_to``. If that is empty, deletes it.
 
     Also stops servers that were set up by hand, and that Redkeep has not taken over yet. Returns lines: one that begins
@@ -249,10 +251,10 @@ async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_t
     return output
 
 
-def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePaths]:
+def _nodes(deployment: Session, host: str, facts: HostFacts) -> list[NodePaths]:
     """Returns the host's nodes that are in the deployment file or the identity file, or that have a folder."""
     # each entry is a port, and whether the node is a Sentinel
-    found = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
+    found = {(n.port, n.kind == "sentinel") for n in plan_membership(deployment.spec, None).on(host)}
     if identity := Identity.parse(facts.identity):
         places = {**identity.nodes, **identity.leaving}
         found |= {(port_of(n), role == "sentinel") for n, (_, role) in places.items() if host_of(n) == host}

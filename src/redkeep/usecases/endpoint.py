@@ -15,11 +15,12 @@ from redkeep.model.proxy import FRONT, OLD_SERVER
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
 from redkeep.observe.reachability import probe
+from redkeep.planning.derive import State
 from redkeep.planning.endpoint import reachable_proxies, require_proxies
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import Probe
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.proxyhealth import repair_command
+from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotating_roles
 from redkeep.state.secrets.secretsfile import CA
 
@@ -33,7 +34,7 @@ class ProxyStatus(Value):
     primary: str | None = None
 
 
-def proxy_statuses(deployment: Deployment, state: State) -> tuple[ProxyStatus, ...]:
+def proxy_statuses(deployment: Session, state: State) -> tuple[ProxyStatus, ...]:
     endpoint, old, statuses = deployment.spec.endpoint, deployment.old_server, []
     for host in endpoint.hosts if endpoint else ():
         assert endpoint is not None
@@ -51,7 +52,7 @@ def proxy_statuses(deployment: Deployment, state: State) -> tuple[ProxyStatus, .
     return tuple(statuses)
 
 
-def front_lines(deployment: Deployment) -> Iterator[str]:
+def front_lines(deployment: Session) -> Iterator[str]:
     if (old := deployment.old_server) and MIGRATE not in deployment.unfinished.requests:
         yield tr(
             "the endpoint still leads to {address}, the old server of a cancelled migration. To lead it to this "
@@ -61,14 +62,14 @@ def front_lines(deployment: Deployment) -> Iterator[str]:
         )
 
 
-async def forget_old_server(deployment: Deployment) -> None:
+async def forget_old_server(deployment: Session) -> None:
     """Without an endpoint, nothing leads to the old server of a cancelled migration. The caller holds the lock."""
     requests = deployment.unfinished.requests
     if FRONT in requests and MIGRATE not in requests and not deployment.spec.endpoint:
         await deployment.unfinished.put(FRONT, None)
 
 
-def stopped_proxies_hint(deployment: Deployment, state: State) -> str:
+def stopped_proxies_hint(deployment: Session, state: State) -> str:
     """Says how to start the proxies while a migration keeps ``apply`` from doing that."""
     stopped = [
         p.host
@@ -84,14 +85,14 @@ def stopped_proxies_hint(deployment: Deployment, state: State) -> str:
     )
 
 
-def require_proxies_for(deployment: Deployment, state: State, plan: Plan, command: str = "apply") -> None:
+def require_proxies_for(deployment: Session, state: State, plan: Plan, command: str = "apply") -> None:
     rotating = bool({"gate", CA} & set(rotating_roles(deployment.secrets_file)))
     require_proxies(
         state.desired, state.observed, plan, deployment.proxies.recorded, rotating=rotating, command=command
     )
 
 
-def check_proxy_removals(deployment: Deployment) -> None:
+def check_proxy_removals(deployment: Session) -> None:
     """Prevents an outdated copy of the deployment file from leaving out a proxy that was added later."""
     if hosts := sorted(deployment.proxies.unconfirmed):
         options = for_each("--remove", hosts)
@@ -105,7 +106,7 @@ def check_proxy_removals(deployment: Deployment) -> None:
         )
 
 
-async def proxy_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def proxy_findings(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """Tests whether new proxies will reach the nodes. Raises ``RefusedError`` if a host cannot get HAProxy."""
     hosts = deployment.fleet.proxies.hosts
     new = {

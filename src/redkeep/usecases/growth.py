@@ -10,13 +10,14 @@ from redkeep.model.tlsstage import (
     TWO_PORTS,
 )
 from redkeep.observe.clusterfit import command_warnings, queue_warnings, slow_calls
+from redkeep.planning.derive import State
 from redkeep.planning.growth.tocluster import require_database_0, unconverted
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.edits.checks import application_clients
+from redkeep.run.session import Session
 from redkeep.wire import replies
 
 
-async def cluster_warnings(deployment: Deployment, state: State) -> list[str]:
+async def cluster_warnings(deployment: Session, state: State) -> list[str]:
     """Returns what will fail in Cluster mode. Raises ``RefusedError`` if a client has selected another database."""
     warnings = []
     for node in unconverted(state.desired):
@@ -35,7 +36,7 @@ async def cluster_warnings(deployment: Deployment, state: State) -> list[str]:
     return warnings
 
 
-async def clients_to_move(deployment: Deployment, state: State) -> list[str]:
+async def clients_to_move(deployment: Session, state: State) -> list[str]:
     """Names the applications at the ports that are going to close."""
     desired = state.desired
     if desired.tls_stage not in TWO_PORTS:

@@ -8,11 +8,12 @@ from redkeep.errors import WireError
 from redkeep.messages import tr
 from redkeep.model.finding import listed
 from redkeep.model.usage import counter
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 from redkeep.wire import replies
 
 
-async def script_notes(deployment: Deployment, state: State, nodes: set[str]) -> tuple[str, ...]:
+async def script_notes(deployment: Session, state: State, nodes: set[str]) -> tuple[str, ...]:
     """``nodes`` will restart or lose the primary role. No command reads a script back, so Redkeep cannot copy them."""
 
     async def is_used(name: str) -> bool:

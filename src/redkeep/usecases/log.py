@@ -31,8 +31,9 @@ from redkeep.model.values import Value
 from redkeep.observe.pastevents import deployment_events, with_results
 from redkeep.observe.visits import examine_node
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import Deployment
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.state.journal import read_journal
 from redkeep.state.localstate import LocalState
 
@@ -116,7 +117,7 @@ def in_period(events: Iterable[LogEvent], since: datetime) -> list[LogEvent]:
     return sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
 
 
-async def _answering_nodes(deployment: Deployment) -> dict[str, Node]:
+async def _answering_nodes(deployment: Session) -> dict[str, Node]:
     """Reads what only the servers know: long commands and flushes. The logs are shown even if this fails."""
     nodes = {}
 
@@ -126,7 +127,7 @@ async def _answering_nodes(deployment: Deployment) -> dict[str, Node]:
             nodes[node.name] = Node(node.name, node.announced, node.host, report.view, report.details)
 
     with suppress(RedkeepError):
-        state = await deployment.observe(engine=False)
+        state = await current_state(deployment, engine=False)
         views = state.observed.nodes
         await asyncio.gather(*(read(n) for n in state.desired.nodes if isinstance(views[n.name], NodeView)))
     return nodes

@@ -17,19 +17,22 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.partner import PARTNER, Partner
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address
+from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import ADMIN, is_application_role
 from redkeep.planning.hostfirewall import firewall_steps
 from redkeep.planning.planner import plan
 from redkeep.planning.provision import provision_steps
+from redkeep.planning.request import Request
 from redkeep.planning.switchover import is_primary, is_writable
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.migration.storing import stored_migration
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.rotation import begin_rotation
-from redkeep.usecases.runplan import run_plan
+from redkeep.usecases.apply.runplan import run_plan
 
 #: A file in the local state of the new deployment, with the path of the old one's deployment file.
 _SOURCE_FILE = "migration-source"
@@ -91,9 +94,9 @@ async def open_source(
         new.local_state.write(_SOURCE_FILE, os.fsencode(old.file.absolute()))
         await _set_partner(old, Partner(new.spec.name, _addresses(state), True), approve, emit)
         await _set_partner(new, Partner(old.spec.name, _addresses(old_state), False), approve, emit)
-        new.secrets_file = rotated
+        new.keyring.use(rotated)
         if new.rotating:
-            await run_plan(new, approve, emit, command="rotate")
+            await run_plan(new, state, approve, emit, command="rotate")
         if new.rotating:
             raise _not_applied(new)
         return url, access
@@ -129,7 +132,7 @@ async def close_source(source: File, into: File, goal: str, approve: Approve, em
             (new.local_state.folder / _SOURCE_FILE).unlink(missing_ok=True)
 
 
-async def _enter(deployment: Deployment, command: str) -> State:
+async def _enter(deployment: Session, command: str) -> State:
     deployment.require_created()
     state = await begin_change(deployment, command)
     if not _is_applied(deployment):
@@ -137,11 +140,11 @@ async def _enter(deployment: Deployment, command: str) -> State:
     return state
 
 
-def _is_applied(deployment: Deployment) -> bool:
-    return deployment.unfinished.was_applied(deployment.spec) and not deployment.unfinished.upgraded
+def _is_applied(deployment: Session) -> bool:
+    return not (deployment.edit.waits or deployment.unfinished.upgraded)
 
 
-def _not_applied(deployment: Deployment) -> RefusedError:
+def _not_applied(deployment: Session) -> RefusedError:
     return RefusedError(
         tr("the deployment differs from its file"),
         where=str(deployment.file),
@@ -149,7 +152,7 @@ def _not_applied(deployment: Deployment) -> RefusedError:
     )
 
 
-def _url(old: Deployment, state: State) -> str:
+def _url(old: Session, state: State) -> str:
     desired, observed = state.desired, state.observed
     seeds = [node for node in desired.sentinels if node.name in observed.views]
     seeds = seeds if desired.sentinels else [node for node in desired.servers if is_primary(observed, node)]
@@ -171,14 +174,14 @@ def _addresses(state: State) -> tuple[str, ...]:
     )
 
 
-async def _set_partner(deployment: Deployment, partner: Partner | None, approve: Approve, emit: Emit) -> None:
+async def _set_partner(deployment: Session, partner: Partner | None, approve: Approve, emit: Emit) -> None:
     """Updates the firewalls, and changes no server. An interruption leaves the record that lists the open addresses."""
     async with deployment.locked("migrate"):
         record = partner.as_json() if partner else None
         if partner and partner.addresses:
             await deployment.unfinished.put(PARTNER, record)
-        deployment.admits_partner = bool(partner and partner.addresses)
-        state = await deployment.observe()
+        request = Request(admits_partner=bool(partner and partner.addresses))
+        state = await current_state(deployment, request=request)
         desired, observed = state.desired, state.observed
         context = Context(deployment.fleet, desired, observed, approve, emit)
         for step in (*provision_steps(desired, observed), *firewall_steps(desired, observed)):

@@ -21,6 +21,7 @@ from redkeep.planning.recovery import best_replica, failed_primary, has_copy, pr
 from redkeep.planning.switchover import is_primary
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps import Context
 from redkeep.run.steps.failover import fail_over
@@ -48,7 +49,7 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
         await confirm(approve, approval, next=tr("run the command again"))
 
         async def replan(after: str) -> Round[Context]:
-            now = await deployment.observe(hosts=False)
+            now = await current_state(deployment, state, hosts=False)
             context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
             if after or is_primary(now.observed, node):
                 return Round(Plan(), context)

@@ -14,14 +14,16 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.hostfiles.unixsocket import with_socket
 from redkeep.planning.planner import plan as plan_apply
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.steps.removal import remove_timers_script
 from redkeep.usecases.endpoint import front_lines
 
@@ -39,7 +41,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         if not deployment.systemd:
             hint = tr("{destroy} stops the servers, and keeps their data", destroy=Run("destroy"))
             raise RefusedError(tr("these servers are not systemd services"), where=str(file), next=hint)
-        state = await deployment.observe()
+        state = await current_state(deployment)
         interrupted = _was_interrupted(state)
         await begin_change(deployment, "release (begun)" if interrupted else "release", state)
         if not interrupted:
@@ -86,7 +88,7 @@ def _was_interrupted(state: State) -> bool:
 
 
 async def _install_plain_units(
-    deployment: Deployment, host: DesiredHost, nodes: tuple[DesiredNode, ...]
+    deployment: Session, host: DesiredHost, nodes: tuple[DesiredNode, ...]
 ) -> None:
     """Replaces the host's systemd units with units that use none of Redkeep's scripts and settings files."""
     spec, user = deployment.spec, host.layout.user
@@ -115,7 +117,7 @@ async def _install_plain_units(
     await session.run("\n".join(lines))
 
 
-async def _remove_redkeep_files(deployment: Deployment, host: DesiredHost) -> None:
+async def _remove_redkeep_files(deployment: Session, host: DesiredHost) -> None:
     layout, base = host.layout, shlex.quote(host.layout.base)
     scripts = [layout.gate, layout.switchover, layout.crashed, layout.keep, f"{layout.base}/bin/backup"]
     records = [layout.unfinished, layout.secrets, layout.identity]

@@ -28,6 +28,7 @@ from redkeep.model.values import Value
 from redkeep.planning import reshard as planning
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.cluster import cluster_views
+from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import (
     BalanceBy,
@@ -38,10 +39,12 @@ from redkeep.planning.reshard import (
     unsettled_slots,
 )
 from redkeep.run.converge import Round, converge
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, probing
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import require_all_hosts
+from redkeep.run.session import Session
 from redkeep.run.slotmoves.emptyshards import keep_empty_shards
 from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
 from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
@@ -52,7 +55,7 @@ from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.state.unfinished import ReshardGoal
-from redkeep.usecases.risks import confirm_risk
+from redkeep.usecases.apply.risks import confirm_risk
 
 #: Maximum wait before the move, for servers that are starting or failing over.
 _HEALTHY_SECONDS = 30.0
@@ -185,13 +188,14 @@ async def reshard(
             _require_unchanged(deployment, unfinished_before)
             if goal.slots and not resumed:
                 await deployment.unfinished.put_reshard(goal)
-            result = await _converge(deployment, goal, stray, request, approve, emit)
+            result = await _converge(deployment, state, goal, stray, request, approve, emit)
             await deployment.unfinished.put("reshard", None)
             return result
 
 
 async def _converge(
-    deployment: Deployment,
+    deployment: Session,
+    state: State,
     goal: ReshardGoal,
     stray: Sequence[int],
     request: ReshardRequest,
@@ -200,12 +204,11 @@ async def _converge(
 ) -> ReshardResult:
     """Observes, plans and moves until the goal is met; the caller holds the lock. Only round 1 repairs stray slots."""
     move_state = MoveState(request.max_latency, request.max_pause, deployment.local_state.folder)
-    state: State
 
     async def observe(last_stage: str) -> Round[Context]:
         nonlocal state
-        state = await deployment.observe(hosts=last_stage == "", engine=False)
-        deployment.require_all_hosts(state)
+        state = await current_state(deployment, state, hosts=last_stage == "", engine=False)
+        require_all_hosts(deployment, state)
         plan = _plan(state, goal, () if last_stage else stray)
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit, {}, move_state)
         return Round(plan, context)
@@ -244,7 +247,7 @@ def _remaining_moves(state: State, goal: ReshardGoal) -> tuple[SlotMove, ...]:
     return remaining_moves(_shards(state), wanted)
 
 
-async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -> tuple[ReshardGoal, bool]:
+async def _goal(deployment: Session, state: State, request: ReshardRequest) -> tuple[ReshardGoal, bool]:
     """Returns the goal for the request, and whether that goal is from an interrupted run."""
     if request.abandon:
         return ReshardGoal("--abandon", {}), False
@@ -286,7 +289,7 @@ async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -
     return ReshardGoal(str(request), planning.slots_by_target(moves)), False
 
 
-def _require_unchanged(deployment: Deployment, unfinished_before: Mapping[str, Any]) -> None:
+def _require_unchanged(deployment: Session, unfinished_before: Mapping[str, Any]) -> None:
     """Raises ``RefusedError`` if another command started or ended before we took the lock."""
     if deployment.unfinished.requests != unfinished_before:
         raise RefusedError(
@@ -331,7 +334,7 @@ def _primary_name(name: str, state: State) -> str:
 
 
 async def _preview(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     goal: ReshardGoal,
     stray: Sequence[int],
@@ -362,13 +365,13 @@ async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, appro
     await confirm_risk(approve, spec, "eviction", eviction_risk(shortages))
 
 
-async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
+async def _wait_until_healthy(deployment: Session, emit: Emit) -> State:
     """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
     state = await begin_change(deployment, "reshard")
 
     async def healthy() -> bool | Pending:
         nonlocal state
-        state = await deployment.observe(hosts=False)
+        state = await current_state(deployment, state, hosts=False)
         problem = _why_slots_cannot_move(state.desired, state.observed)
         return Pending(problem[0]) if problem else True
 

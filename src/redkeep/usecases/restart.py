@@ -18,19 +18,19 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.edits.heldback import until_restart
 from redkeep.planning.planner import plan as plan_all_steps
 from redkeep.run.converge import StepResult
-from redkeep.run.deployment import State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps.reboot import refuse_own_computer
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.state.unfinished import restarts_left, restore_status, start_ids
-from redkeep.usecases.apply import ShowPlan
-from redkeep.usecases.hungnodes import hung_nodes, restart_hung
-from redkeep.usecases.plan import plan_report, with_script_notes
-from redkeep.usecases.runplan import run_plan
+from redkeep.usecases.apply.hungnodes import hung_nodes, restart_hung
+from redkeep.usecases.apply.plan import ShowPlan, plan_report, with_script_notes
+from redkeep.usecases.apply.runplan import run_plan
 
 
 class RestartResult(Verified, Value):
@@ -67,12 +67,12 @@ async def restart(
                 refuse_own_computer(deployment.fleet.hosts[host], state.observed.facts[host].boot_id)
         forced: list[StepResult] = []
         if hung := [node.name for node in hung_nodes(state) if requested and node.name in selected]:
-            forced = await restart_hung(deployment, hung, approve, emit)
-            state = await deployment.observe()
+            forced = await restart_hung(deployment, state, hung, approve, emit)
+            state = await current_state(deployment, state)
         forced_names = tuple(result.step.node for result in forced)
         selected = [name for name in selected if name not in forced_names]
         remaining = restarts_left(deployment.unfinished, state.observed)
-        edited = not deployment.unfinished.was_applied(spec) and any(
+        edited = deployment.edit.waits and any(
             until_restart(node, state.observed) for node in state.desired.servers
         )
         pending = [s for s in plan_all_steps(state.desired, state.observed) if s.stage != "restart" or edited]
@@ -104,8 +104,8 @@ async def restart(
             # Add only nodes that the user named, and that were not part of the interrupted run.
             selected = [n for n in selected if requested and n not in interrupted_run]
         ids = start_ids(state.observed)
-        deployment.to_restart = remaining | {name: ids[name] for name in selected if name in ids}
-        state = await deployment.observe()
+        to_restart = remaining | {name: ids[name] for name in selected if name in ids}
+        state = await current_state(deployment, state, request=replace(state.request, to_restart=to_restart))
         report = plan_report(deployment, state)
         if report.plan or not forced:
             show(await with_script_notes(deployment, state, replace(report, notes=())))
@@ -114,9 +114,11 @@ async def restart(
                 tr("carry out {steps}?", steps=these_steps(count)), applications=report.applications
             )
             await confirm(approve, approval, next=tr("run the command again"))
-        names = (*forced_names, *deployment.to_restart)
-        run_ids = {**(interrupted_run if remaining else {}), **deployment.to_restart}
-        done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=run_ids)
+        names = (*forced_names, *to_restart)
+        run_ids = {**(interrupted_run if remaining else {}), **to_restart}
+        done, _, checks = await run_plan(
+            deployment, state, approve, emit, command="restart", restarts=run_ids
+        )
         return RestartResult(names, time.monotonic() - started, (*forced, *done), tuple(checks))
 
 

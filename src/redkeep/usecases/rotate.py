@@ -21,10 +21,12 @@ from redkeep.model.plan import Plan
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ACCOUNT_ROLE, ENDPOINT, ROLES, account_role, is_application_role
 from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.request import Request
 from redkeep.run.converge import StepResult
-from redkeep.run.deployment import Deployment
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.verify import Check, Verified
 from redkeep.state.secrets.rotation import (
     begin_ca_rotation,
@@ -37,8 +39,8 @@ from redkeep.state.secrets.rotation import (
 )
 from redkeep.state.secrets.secretsfile import CA, DONE, END, USE, make_password
 from redkeep.usecases.accounts import check_account
+from redkeep.usecases.apply.runplan import run_plan
 from redkeep.usecases.endpoint import require_proxies_for
-from redkeep.usecases.runplan import run_plan
 
 ALL = "all"
 _PROXIES_RELOAD = tr("But the proxies of the endpoint get new credentials, and close their connections.")
@@ -112,8 +114,8 @@ async def rotate(
                 where="redkeep rotate --lost",
                 next=tr("leave out this option"),
             )
-        deployment.lost_hosts = frozenset(lost)
-        state = await begin_change(deployment, "rotate")
+        state = await current_state(deployment, request=Request(lost=frozenset(lost)))
+        await begin_change(deployment, "rotate", state)
         unfinished = rotating_roles(deployment.secrets_file)
         if unfinished:
             roles, phases = unfinished, deployment.secrets_file.phases
@@ -139,7 +141,7 @@ async def rotate(
                 passwords = {role: make_password() for role in roles if role != CA}
                 updated = begin_rotation(deployment.secrets_file, passwords)
                 updated = begin_ca_rotation(updated) if CA in roles else updated
-            deployment.secrets_file = updated
+            deployment.keyring.use(updated)
             if not roles:
                 return RotateResult((), revoke, (), "", time.monotonic() - started, (), ())
             approval = _finish_question(roles) if revoke else _start_question(roles, spec)
@@ -158,7 +160,7 @@ async def rotate(
         if spec.endpoint and {"gate", CA} & set(roles):
             approval = replace(approval, detail=f"{approval.detail}\n{_PROXIES_RELOAD}".strip())
         await confirm(approve, approval, next=tr("run the command again"))
-        done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
+        done, _, checks = await run_plan(deployment, state, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
         remaining = []
         if unfinished and not revoke:
@@ -177,7 +179,7 @@ async def rotate(
 
 
 def _select_roles(
-    deployment: Deployment, wanted: Sequence[str], emit: Emit, *, revoke: bool, tls: bool
+    deployment: Session, wanted: Sequence[str], emit: Emit, *, revoke: bool, tls: bool
 ) -> tuple[str, ...]:
     """Returns the roles to rotate or revoke.
 

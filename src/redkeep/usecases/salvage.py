@@ -22,13 +22,15 @@ from redkeep.model.plan import Plan, Step
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.recovery import intact_copy, load_remedy
 from redkeep.run.converge import Round, converge
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.loadfailures import load_failures
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.steps import Context, processes
 
 #: The engine's checker reads all files.
@@ -49,7 +51,7 @@ class SalvageResult(Value):
 
 
 #: Returns these two for data that reaches to a Unix time.
-LaterBackup = Callable[[Deployment, State, int], Awaitable[tuple[str, Run | None]]]
+LaterBackup = Callable[[Session, State, int], Awaitable[tuple[str, Run | None]]]
 
 
 async def salvage(
@@ -105,7 +107,7 @@ async def salvage(
             await processes.wait_until_ready(context, node)
 
         async def replan(after: str) -> Round[Context]:
-            now = await deployment.observe()
+            now = await current_state(deployment, state)
             context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
             if after:
                 return Round(Plan(), context)
@@ -121,7 +123,7 @@ async def salvage(
         )
 
 
-async def _require_damage(deployment: Deployment, state: State, node: DesiredNode) -> LoadFailure:
+async def _require_damage(deployment: Session, state: State, node: DesiredNode) -> LoadFailure:
     failure = (await load_failures(deployment.fleet, state.desired, state.observed)).get(node.name)
     if failure is None:
         what = tr("the log of {node} shows no damaged file", node=node.name)
@@ -142,9 +144,7 @@ async def _require_damage(deployment: Deployment, state: State, node: DesiredNod
     return failure
 
 
-async def _run_script(
-    deployment: Deployment, node: DesiredNode, action: str, failure: LoadFailure
-) -> list[str]:
+async def _run_script(deployment: Session, node: DesiredNode, action: str, failure: LoadFailure) -> list[str]:
     arguments = [action, node.paths.data, node.command[0], node.settings["appendonly"], failure.error]
     command = as_user(deployment.layout.user) + shlex.join(
         ["bash", "-c", script("salvage"), "salvage", *arguments]

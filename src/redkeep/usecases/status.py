@@ -11,11 +11,13 @@ from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
+from redkeep.model.finding import listed
 from redkeep.model.health import Health, HealthState
 from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.partner import Partner
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import unreachable_proxy_notes
 from redkeep.planning.growth.tls import is_changing_tls, tls_notes
@@ -26,21 +28,23 @@ from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.reshard import primary_of_node
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.writewarnings import maxmemory_of
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.applied import as_applied
 from redkeep.run.door import partner_texts
 from redkeep.run.health import assess, pending_steps
 from redkeep.run.jobs.lastrestore import restore_lines
 from redkeep.run.migration.job import first_step_lines
 from redkeep.run.migration.observing import no_hosts_error
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_for_look
 from redkeep.run.preconditions import check_duplicate_hosts
 from redkeep.run.removedhosts import contact_removed
+from redkeep.run.session import Session
 from redkeep.state.lock import lock_holder
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.unfinished import unfinished_lines
+from redkeep.usecases.apply.olderfile import older_file_risk
 from redkeep.usecases.endpoint import ProxyStatus, front_lines, proxy_statuses
 from redkeep.usecases.growth import clients_to_move
-from redkeep.usecases.olderfile import older_file_risk
 
 _OTHER_FORM = tr("the servers do not have the `mode` or `tls` of the deployment file yet")
 
@@ -126,7 +130,7 @@ async def status(
     Raises ``HostUnreachable`` if no host answers.
     """
 
-    def show_early(deployment: Deployment, state: State) -> bool:
+    def show_early(deployment: Session, state: State) -> bool:
         desired, observed, pending = state.desired, state.observed, deployment.fleet.pending
         check_owner(desired, observed, state.identity)
         if preview:
@@ -142,12 +146,16 @@ async def status(
     ):
         if not deployment.fleet.reachable_hosts:
             raise no_hosts_error(deployment)
-        state = await deployment.observe()
-        desired, observed = state.desired, state.observed
+        state = await current_state(deployment)
         check_duplicate_hosts(state)
-        check_owner(desired, observed, state.identity)
+        check_owner(state.desired, state.observed, state.identity)
+        applied = await as_applied(deployment, state)
+        assessment = await assess(deployment, state, removed, applied=applied)
+        edit_line = _edit_line(spec, deployment, state, is_busy=bool(assessment.migration))
+        changed = deployment.unfinished.upgraded or deployment.unfinished.edit(spec).waits
+        deployment, state = applied
+        desired, observed = state.desired, state.observed
         nodes = tuple(_node_status(n, desired, observed) for n in desired.all_nodes)
-        assessment = await assess(deployment, state, removed)
         health = assessment.health
         _, holder = lock_holder(observed)
         advice = (
@@ -155,22 +163,7 @@ async def status(
         )
         advice += rotation_lines(deployment.secrets_file)
         migration = assessment.migration
-        upgraded = deployment.unfinished.upgraded
-        changed = upgraded or not deployment.unfinished.was_applied(spec)
-        if older := older_file_risk(deployment):
-            advice.append(older.what + "; " + older.next)
-        elif deployment.spec != spec:
-            advice.append(joined(": ", [_OTHER_FORM, Run("plan")]))
-        elif changed and not (holder or migration) and (pending := pending_steps(state)):
-            what = tr("Redkeep was upgraded") if upgraded else tr("the deployment file was changed")
-            advice.append(
-                tr(
-                    "{what} since the last apply: {plan} ({pending})",
-                    what=what,
-                    pending=pending,
-                    plan=Run("plan"),
-                )
-            )
+        advice += filter(None, [edit_line])
         # A migration can change the servers' roles on purpose.
         if not (migration and migration.reshaped):
             advice += primary_hints(desired, observed, deployment.unfinished.switchover)
@@ -190,9 +183,9 @@ async def status(
         advice += await restore_lines(deployment, state)
         if health.state == "ok":
             roles = {name: view.role for name, view in observed.views.items()}
-            advice += filter(None, [shared_host_note(deployment.spec, deployment.placement, roles)])
+            advice += filter(None, [shared_host_note(deployment.spec, state.placement, roles)])
         versions = {n.version for n in nodes} - {None}
-        engine = str(versions.pop() if len(versions) == 1 else deployment.expected_engine)
+        engine = str(versions.pop() if len(versions) == 1 else state.expected_engine)
         return Status(
             spec.name,
             deployment.spec.mode,
@@ -206,6 +199,25 @@ async def status(
             possible_losses(observed.kept),
             proxy_statuses(deployment, state),
         )
+
+
+def _edit_line(spec: Spec, deployment: Session, state: State, *, is_busy: bool) -> str:
+    """Says what waits for ``apply``: an edit of the file, or an upgrade of Redkeep."""
+    if older := older_file_risk(deployment, state):
+        return older.what + "; " + older.next
+    if deployment.spec != spec:
+        return joined(": ", [_OTHER_FORM, Run("plan")])
+    edit, upgraded = deployment.edit, deployment.unfinished.upgraded
+    if not (edit.waits or upgraded) or is_busy or lock_holder(state.observed)[1]:
+        return ""
+    pending = listed(change.key for change in edit.of_hosts) or pending_steps(state)
+    is_edit = edit.of_hosts or not upgraded
+    return pending and tr(
+        "{what} since the last apply: {plan} ({pending})",
+        what=tr("the deployment file was changed") if is_edit else tr("Redkeep was upgraded"),
+        pending=pending,
+        plan=Run("plan"),
+    )
 
 
 def _node_status(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus:

@@ -26,6 +26,7 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
+from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import require_known_to_proxies
 from redkeep.planning.growth.tls import tls_steps
@@ -42,10 +43,12 @@ from redkeep.planning.switchover import (
     switchover_step,
 )
 from redkeep.run.converge import Round, StepResult, converge
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, current_primaries, probing, shard_name
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import require_all_hosts
+from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.switchoverend import SwitchoverUndone
 from redkeep.usecases.loadedscripts import script_notes
@@ -114,7 +117,7 @@ async def switchover(
     Raises ``UsageError`` for an unknown name, and ``RefusedError`` if a switchover is not safe or not confirmed.
     """
     async with open_deployment(spec, file, save_state=True, approve=approve, proxies=True) as deployment:
-        state = await deployment.observe(engine=True)
+        state = await current_state(deployment)
         await begin_change(deployment, "switchover", state)
         _require_primary(deployment, state)
         changes, unfinished = _changes_to_run(deployment, state, request, emit)
@@ -130,10 +133,10 @@ async def switchover(
                 emit(Note(note))
             await _confirm(state.desired, request, changes, approve, emit)
         async with deployment.locked("switchover"):
-            return await _run_switchovers(deployment, request, changes, unfinished, approve, emit)
+            return await _run_switchovers(deployment, state, request, changes, unfinished, approve, emit)
 
 
-def _require_primary(deployment: Deployment, state: State) -> None:
+def _require_primary(deployment: Session, state: State) -> None:
     if replica_to_promote(state.desired, state.observed):
         raise RefusedError(
             tr("no server accepts writes"),
@@ -145,7 +148,7 @@ def _require_primary(deployment: Deployment, state: State) -> None:
     if deployment.local_state.load_secrets() is None or not any(
         is_primary(state.observed, n) for n in state.desired.servers
     ):
-        deployment.require_all_hosts(state)
+        require_all_hosts(deployment, state)
         raise RefusedError(
             tr("no primary of this deployment answers"),
             where=str(deployment.file),
@@ -158,7 +161,7 @@ def _require_primary(deployment: Deployment, state: State) -> None:
 
 
 def _changes_to_run(
-    deployment: Deployment, state: State, request: SwitchoverRequest, emit: Emit
+    deployment: Session, state: State, request: SwitchoverRequest, emit: Emit
 ) -> tuple[tuple[PrimaryChange, ...], tuple[PrimaryChange, ...]]:
     """Returns (all switchovers to run, those of them that an earlier run began)."""
     stored = [
@@ -331,7 +334,8 @@ async def _confirm(
 
 
 async def _run_switchovers(
-    deployment: Deployment,
+    deployment: Session,
+    state: State,
     request: SwitchoverRequest,
     changes: tuple[PrimaryChange, ...],
     unfinished: tuple[PrimaryChange, ...],
@@ -342,11 +346,10 @@ async def _run_switchovers(
     remaining = list(changes)
     results: list[ShardResult] = []
     done: list[StepResult] = []
-    state: State
 
     async def replan(after: str) -> Round[Context]:
         nonlocal state
-        state = await deployment.observe(hosts=False)
+        state = await current_state(deployment, state, hosts=False)
         promoted = {d.step.args.get("to") for d in done if d.status == "done"}
         for change in list(remaining):
             # always run an interrupted switchover once more, to complete the part after the promotion
@@ -358,7 +361,7 @@ async def _run_switchovers(
             switchover_step(state.desired, c.primary, c.replica, tr("requested")) for c in remaining
         )
         if state.desired.twins and not remaining:  # these Sentinels do not follow by themselves
-            state = await deployment.observe(engine=False)
+            state = await current_state(deployment, state, engine=False)
             plan = Plan.of(
                 s for s in tls_steps(state.desired, state.observed) if s.action == "reseed-sentinel"
             )

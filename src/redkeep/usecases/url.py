@@ -14,11 +14,14 @@ from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.confirmed import confirmed_primaries
+from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
 from redkeep.planning.hostfiles.quoting import redis_url
 from redkeep.planning.identity import stored_decisions
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_for_look
+from redkeep.run.preconditions import require_all_hosts
+from redkeep.run.session import Session
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.accounts import account_password, chosen_account
 
@@ -96,11 +99,11 @@ class Urls(Value):
         }
 
 
-def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
+def endpoints(state: State) -> tuple[Endpoint, ...]:
     hosts = state.addresses
     return tuple(
         Endpoint(n.name, n.kind, Address(hosts[n.host].for_clients, n.ports[0]))
-        for n in deployment.placement.nodes
+        for n in state.placement.nodes
     )
 
 
@@ -120,9 +123,9 @@ def _servers(nodes: Sequence[Endpoint], state: State) -> list[Endpoint]:
     return sorted(servers, key=lambda e: (e.node not in confirmed, e.node not in primaries))
 
 
-def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
+def application_lines(deployment: Session, state: State) -> tuple[str, ...]:
     """Returns the connection details for applications as lines of text, without the password."""
-    nodes = endpoints(deployment, state)
+    nodes = endpoints(state)
     spec, tls = deployment.spec, state.tls.on
     servers = _servers(nodes, state)
     password = None if deployment.secrets.app is None else "PASSWORD"
@@ -178,11 +181,11 @@ async def url(
     async with open_for_look(spec, file, approve, _knows_all_addresses) as (deployment, early):
         deployment.require_created()
         deployment.local_state.ensure()  # the CA file must exist, because its path is printed
-        spec, state = deployment.spec, early or await deployment.observe()
+        spec, state = deployment.spec, early or await current_state(deployment)
         # once the hosts have stored the addresses, one reachable host is enough
         if stored_decisions(state.observed.hosts) is None:
-            deployment.require_all_hosts(state)
-        nodes = [e for e in endpoints(deployment, state) if e.address.host]
+            require_all_hosts(deployment, state)
+        nodes = [e for e in endpoints(state) if e.address.host]
         secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
         passwords = {"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}
         endpoint = spec.endpoint if deployment.proxies.recorded else None
@@ -205,10 +208,10 @@ async def url(
         )
 
 
-def _knows_all_addresses(deployment: Deployment, state: State) -> bool:
+def _knows_all_addresses(deployment: Session, state: State) -> bool:
     return bool(
         stored_decisions(state.observed.hosts)
-        and all(endpoint.address.host for endpoint in endpoints(deployment, state))
+        and all(endpoint.address.host for endpoint in endpoints(state))
         and confirmed_primaries(state.desired, state.observed)
     )
 

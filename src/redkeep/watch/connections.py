@@ -233,7 +233,7 @@ class _ManagedHosts:
         layout, ca = Layout(**description["layout"]), description["ca"]
         self._base, self._host_names = layout.base, list(description["hosts"])
         self._nodes = {name: address for shard in description["shards"] for name, address in shard.items()}
-        # As in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA.
+        # As in ``Fleet.trust``: trust the certificates stored on each host, or else the deployment's CA.
         self._host_tls = {
             h: client_context((ca + pem).encode(), check_hostname=True)
             for h, pem in description["certificates"].items()

@@ -128,14 +128,18 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     """
     from redkeep.hosts.passwords import require_nothing_typed
     from redkeep.planning.identity import check_owner, require_applied
+    from redkeep.run.applied import as_applied
+    from redkeep.run.observing import current_state
     from redkeep.run.opening import open_deployment
 
     if spec.adopted:
         return {}
     async with open_deployment(spec, file, save_state=False, as_running=True, approve=approve) as deployment:
         require_nothing_typed("redkeep watch")
-        state = await deployment.observe()
-    check_owner(state.desired, state.observed, state.identity)
+        state = await current_state(deployment)
+        check_owner(state.desired, state.observed, state.identity)
+        if not deployment.edit.touches("hosts."):  # the watch connects only to the hosts in the file
+            deployment, state = await as_applied(deployment, state)
     require_applied(state.observed, "redkeep watch")
     facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}
     if len(facts) == len(state.observed.hosts) and not any(host.started_folders for host in facts.values()):
@@ -147,7 +151,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "name": spec.name,
         "alerts": Alerts.of(spec).as_json(),
         "mode": deployment.spec.mode,
-        "engine": str(deployment.expected_engine),
+        "engine": str(state.expected_engine),
         "hosts": {host.name: (host.ssh, host.fingerprint) for host in spec.hosts},
         "layout": deployment.layout.as_json(),
         "shards": [shards[number] for number in sorted(shards)],

@@ -16,7 +16,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Address
 from redkeep.planning.health.writes import limit_conditions, write_conditions
 from redkeep.planning.writewarnings import write_warnings
-from redkeep.usecases.apply import ApplyResult
+from redkeep.usecases.apply.command import ApplyResult
 from redkeep.usecases.url import Endpoint
 
 

@@ -148,7 +148,7 @@ class TestReading:
         assert load("mode: standalone\nauth: none\nallow_from: [10.0.0.0/16]\n" + LOCAL).auth == "none"
 
     def test_spec_is_immutable(self) -> None:
-        with pytest.raises(AttributeError, match="cannot assign"):
+        with pytest.raises(ValueError, match="frozen"):
             load("mode: standalone\n" + LOCAL).port = 1
 
 

@@ -20,7 +20,7 @@ from redkeep.model.checkup import HostView
 from redkeep.model.endoflife import VULNERABILITIES
 from redkeep.model.engine import EngineRequest, Installed
 from redkeep.model.process import Package, ProcessFacts
-from redkeep.usecases.engine import flaw_findings
+from redkeep.usecases.apply.engine import flaw_findings
 
 ENGINES = (
     "redis 6.2.6",

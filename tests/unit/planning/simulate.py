@@ -15,7 +15,7 @@ import hashlib
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cache
+from unittest.mock import patch
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
@@ -35,15 +35,14 @@ from redkeep.model.topology import (
 from redkeep.planning import planner
 from redkeep.planning.cluster import in_creation
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
+from redkeep.planning.derive import State, derive
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.acl import Secrets
-from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.redisconf import creation_settings, sentinel_settings
-from redkeep.planning.identity import Identity, merge_identities
-from redkeep.planning.placing.addresses import decide_tls, plan_addresses
-from redkeep.planning.placing.membership import Membership, ObservedRole, StoredMembership, plan_membership
-from redkeep.planning.placing.placement import Placement, place
-from redkeep.planning.replication import current_primary
+from redkeep.planning.observation import Credentials, Observation
+from redkeep.planning.placing.placement import Placement, host_of, place
+from redkeep.planning.request import Request
 from redkeep.run.steps import ACTIONS
 
 SECRETS = Secrets("app-pw", "admin-pw", "replication-pw", "sentinel-pw", "gate-pw", "watch-pw")
@@ -63,15 +62,25 @@ class Setup:
     secrets: Secrets = SECRETS
     #: serial number of the hosts' certificates; increase it to simulate a renewal
     certificate: int = 1
-    #: caches of desired states and memberships, because the tests plan very often
-    _composed: dict[object, Desired] = field(default_factory=dict, init=False, repr=False, compare=False)
-    _memberships: dict[object, Membership] = field(
-        default_factory=dict, init=False, repr=False, compare=False
-    )
+    request: Request = field(default_factory=Request)
+    _composed: dict[str, list] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     @classmethod
     def of(cls, spec: Spec, engine: Engine = REDIS_7) -> Setup:
         return cls(spec, place(spec), engine)
+
+    def compose(self, inputs: ComposeInputs) -> Desired:
+        """Remembers the results of the real function, because the tests derive after every step.
+
+        The facts that it reads do not change on a simulated host. Samples check that.
+        """
+        entry = self._composed.setdefault(repr((inputs, [*inputs.facts], inputs.unmanaged_users)), [0, None])
+        if entry[0] % 64 == 0:
+            desired = compose(inputs)
+            assert entry[1] in (None, desired), "compose reads more of the facts than this cache knows"
+            entry[1] = desired
+        entry[0] += 1
+        return entry[1]
 
     @property
     def systemd(self) -> bool:
@@ -92,6 +101,7 @@ class Machine:
     files: Mapping[str, str] = field(default_factory=dict)
     folders: frozenset[str] = frozenset()
     kernel: Mapping[str, str] = field(default_factory=lambda: _UNTUNED)
+    tools: frozenset[str] = frozenset({"bash", "nft", "ss"})
     firewall: bool = False
     identity: str = ""
     certificate: str = ""
@@ -104,6 +114,9 @@ class Server:
     """A node: its disk, and its process while it runs."""
 
     # State on the disk, which survives a stop
+    paths: NodePaths | None = None
+    sentinel: bool = False
+    announced: Address | None = None
     has_config: bool = False
     started_once: bool = False
     files: Mapping[str, str] = field(default_factory=dict)
@@ -135,6 +148,8 @@ class World:
     servers: Mapping[str, Server]
     #: stale node entries: node ID -> the address that other nodes list for it
     stale_entries: Mapping[str, Address] = field(default_factory=dict)
+    #: the cache of ``state_of``
+    derived: dict = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def with_server(self, name: str, **changes: object) -> World:
         changed = replace(self.servers[name], **changes)  # type: ignore[arg-type]
@@ -156,101 +171,52 @@ def with_new_nodes(setup: Setup, world: World) -> World:
     """Returns the world plus the empty hosts and nodes that this deployment file adds."""
     machines = {h.name: Machine() for h in setup.spec.hosts} | dict(world.machines)
     world = replace(world, machines=machines)
-    servers = {n.name: Server() for n in membership_of(setup, world).nodes} | dict(world.servers)
+    servers = {n.name: Server() for n in desired_of(setup, world).all_nodes} | dict(world.servers)
     return replace(world, servers=servers)
 
 
-# Desired state ----------------------------------------------------------------------------------------------
+# Observation ------------------------------------------------------------------------------------------------
+
+
+def state_of(setup: Setup, world: World) -> State:
+    """Observes the world, and lets Redkeep derive the desired state."""
+    if world.derived.get("setup") is not setup:
+        spec, secrets = setup.spec, setup.secrets
+        credentials = Credentials(
+            "d-1",
+            secrets,
+            repr(sorted(vars(secrets).items(), key=str)).encode(),
+            {host.name: _certificate(host.name, setup.certificate) for host in spec.hosts},
+        )
+        with patch("redkeep.planning.derive.compose", setup.compose):
+            state = derive(spec, setup.request, credentials, _observation(setup, world))
+        world.derived.update(setup=setup, state=state)
+    return world.derived["state"]
 
 
 def desired_of(setup: Setup, world: World) -> Desired:
-    """Composes the desired state from the installed engines and the current primary."""
-    desired = _cached_desired(setup, world, None)
-    if setup.spec.mode != "cluster" and any(s.runs for s in world.servers.values()):
-        desired = _cached_desired(
-            setup, world, current_primary(desired, _observed(setup, world, desired)).announced
-        )
-    return desired
+    return state_of(setup, world).desired
 
 
-def membership_of(setup: Setup, world: World) -> Membership:
-    """Returns which nodes stay, join and leave, based on the member list that each host stores."""
-    if not any(s.started_once for s in world.servers.values()):
-        return Membership(setup.placement)
-    identities = tuple(world.machines[h.name].identity for h in setup.spec.hosts)
-    stored = _stored_membership(identities)
-    shards = {n: p[0] for n, p in stored.nodes.items()} if stored else {}
-    name_by_id = {s.id: n for n, s in world.servers.items() if s.id}
-    roles = {
-        n: ObservedRole(
-            "sentinel" if s.watched else "replica" if s.follows or s.primary else "primary",
-            shards.get(name_by_id.get(s.follows, n), shards.get(n)),
-            bool(s.slots),
-        )
-        for n, s in world.servers.items()
-        if n in shards and (s.runs or (stored and n in stored.leaving and not s.has_config))
-    }
-    key = (identities, repr(roles))
-    if key not in setup._memberships:
-        setup._memberships[key] = plan_membership(setup.spec, stored, roles)
-    return setup._memberships[key]
+def observe(setup: Setup, world: World) -> Observed:
+    return state_of(setup, world).observed
 
 
-@cache
-def _stored_membership(identities: tuple[str, ...]) -> StoredMembership | None:
-    return merge_identities(identity for text in identities if (identity := Identity.parse(text)))
-
-
-def _cached_desired(setup: Setup, world: World, primary: tuple[str, int] | None) -> Desired:
-    membership = membership_of(setup, world)
-    machines = tuple((name, m.engine, _somaxconn(m)) for name, m in sorted(world.machines.items()))
-    key = (
-        machines,
-        primary,
-        membership.placement,
-        membership.leaving,
-        membership.joining,
-        repr(membership.removed_hosts),
+def _observation(setup: Setup, world: World) -> Observation:
+    engine, machines = setup.spec.engine, world.machines.items()
+    return Observation(
+        setup.layout,
+        setup.systemd,
+        {name: Unreachable("no route") if m.dead else _facts(setup, world, name) for name, m in machines},
+        EngineRequest(engine.flavor, engine.source, engine.version),
+        {
+            name: Installed(f"/usr/bin/{m.engine.server}", f"/usr/bin/{m.engine.cli}", m.engine)
+            for name, m in machines
+            if m.engine is not None and _matches_pinned_version(setup, m.engine)
+        },
+        _expected_engine(setup),
+        {name: _node_view(setup, world, server) for name, server in world.servers.items()},
     )
-    if key not in setup._composed:
-        setup._composed[key] = compose(_compose_inputs(setup, world, primary, membership))
-    return setup._composed[key]
-
-
-def _compose_inputs(
-    setup: Setup, world: World, primary: tuple[str, int] | None, membership: Membership
-) -> ComposeInputs:
-    spec, layout = setup.spec, setup.layout
-    installed = {
-        name: Installed(f"/usr/bin/{m.engine.server}", f"/usr/bin/{m.engine.cli}", m.engine)
-        for name, m in world.machines.items()
-        if m.engine is not None and _matches_pinned_version(setup, m.engine)
-    }
-    engines = [i.engine for i in installed.values()]
-    expected = min(engines, key=lambda e: e.version) if engines else _expected_engine(setup)
-    plan = plan_addresses(spec, None, expected)
-    tls = decide_tls(spec, plan, expected).on
-    return ComposeInputs(
-        spec=spec,
-        membership=membership,
-        addresses=plan,
-        tls=tls,
-        secrets=setup.secrets,
-        identity=Identity.of(spec, membership, "d-1", plan, tls=tls),
-        layout=layout,
-        engine_request=EngineRequest(spec.engine.flavor, spec.engine.source, spec.engine.version),
-        expected_engine=expected,
-        installed=installed,
-        certificates={h.name: _certificate(h.name, setup.certificate) for h in spec.hosts} if tls else {},
-        systemd=setup.systemd,
-        primary=primary,
-        somaxconn={name: _somaxconn(m) for name, m in world.machines.items()},
-        secrets_file=repr(sorted(vars(setup.secrets).items(), key=str)).encode(),
-    )
-
-
-def _somaxconn(machine: Machine) -> int:
-    return int(machine.kernel["net.core.somaxconn"])
 
 
 def _matches_pinned_version(setup: Setup, engine: Engine) -> bool:
@@ -270,32 +236,17 @@ def _certificate(host: str, number: int) -> HostCertificate:
     return HostCertificate(b"ca", f"{host} {number}".encode(), b"key", _digest(f"{host} {number}"))
 
 
-# Observation ------------------------------------------------------------------------------------------------
-
-
-def observe(setup: Setup, world: World) -> Observed:
-    return _observed(setup, world, desired_of(setup, world))
-
-
-def _observed(setup: Setup, world: World, desired: Desired) -> Observed:
-    hosts: dict[str, HostFacts | Unreachable] = {
-        name: Unreachable("no route") if world.machines[name].dead else _facts(setup, world, desired, name)
-        for name in world.machines
-    }
-    return Observed(hosts, {n.name: _node_view(setup, world, desired, n) for n in desired.all_nodes})
-
-
-def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts:
-    machine, nodes = world.machines[name], [n for n in desired.all_nodes if n.host == name]
+def _facts(setup: Setup, world: World, name: str) -> HostFacts:
+    machine = world.machines[name]
+    servers = [(s, s.paths) for node, s in world.servers.items() if host_of(node) == name and s.paths]
     present, services, enabled = set(machine.folders), {}, set()
     digests = dict(machine.files)
-    for node in nodes:
-        server = world.servers[node.name]
+    for server, paths in servers:
         digests |= server.files
-        present |= {node.paths.own_config} if server.has_config else set()
+        present |= {paths.own_config} if server.has_config else set()
         if server.started_once and setup.spec.mode == "cluster":
-            present.add(node.paths.nodes_conf)
-        key = node.paths.unit if setup.systemd else node.paths.folder
+            present.add(paths.nodes_conf)
+        key = paths.unit if setup.systemd else paths.folder
         if server.runs:
             services[key] = "active"
         elif setup.systemd:
@@ -321,40 +272,37 @@ def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts
         outgoing_address="",
         kernel=machine.kernel,
         listeners=(),
-        tools=frozenset({"bash", "nft", "ss"}),
+        tools=machine.tools,
         digests=digests,
         existing_paths=frozenset(present),
         services=services,
         enabled_units=frozenset(enabled),
         identity=machine.identity,
-        started_folders=frozenset(
-            n.paths.folder.rpartition("/")[2] for n in nodes if world.servers[n.name].has_config
-        ),
+        started_folders=frozenset(paths.name for server, paths in servers if server.has_config),
         saved_primaries={
-            n.paths.folder.rpartition("/")[2]: " ".join(map(str, world.servers[n.name].primary or ()))
-            for n in nodes
-            if world.servers[n.name].has_config and not n.sentinel
+            paths.name: " ".join(map(str, server.primary or ()))
+            for server, paths in servers
+            if server.has_config and not server.sentinel
         },
     )
 
 
-def _node_view(setup: Setup, world: World, desired: Desired, node: DesiredNode) -> NodeView | Unreachable:
-    server = world.servers[node.name]
+def _node_view(setup: Setup, world: World, server: Server) -> NodeView | Unreachable:
     if not server.runs or server.engine is None:
         return Unreachable("no server listens there (connection refused)", refused=True)
-    if node.sentinel:
+    if server.sentinel:
         return NodeView(
             "sentinel",
             server.engine,
             server.id,
             {},
             {},
-            monitored=_monitored(setup, world, desired, server),
+            monitored=_monitored(setup, world, server),
             acl=server.acl,
             certificate=server.certificate,
             peer_password=server.peer_password,
         )
-    cluster = _cluster_view(world, desired, server) if setup.spec.mode == "cluster" else None
+    cluster = _cluster_view(world, server) if setup.spec.mode == "cluster" else None
     follows = server.follows if cluster else server.primary
     return NodeView(
         "replica" if follows else "primary",
@@ -362,7 +310,7 @@ def _node_view(setup: Setup, world: World, desired: Desired, node: DesiredNode) 
         server.id,
         {},
         server.config,
-        primary=_primary_address(world, desired, server) if follows else None,
+        primary=_primary_address(world, server) if follows else None,
         cluster=cluster,
         acl=server.acl,
         keys=1,
@@ -370,27 +318,24 @@ def _node_view(setup: Setup, world: World, desired: Desired, node: DesiredNode) 
     )
 
 
-def _primary_address(world: World, desired: Desired, server: Server) -> Address | None:
+def _primary_address(world: World, server: Server) -> Address | None:
     if server.primary:
         return Address(*server.primary)
-    by_id = {s.id: name for name, s in world.servers.items()}
-    return Address(*desired.node(by_id[server.follows]).announced) if server.follows in by_id else None
+    return next((s.announced for s in world.servers.values() if s.id == server.follows), None)
 
 
-def _monitored(setup: Setup, world: World, desired: Desired, server: Server) -> tuple[SentinelEntry, ...]:
+def _monitored(setup: Setup, world: World, server: Server) -> tuple[SentinelEntry, ...]:
     if server.watched is None:
         return ()
     others = tuple(
-        Address(*n.announced)
-        for n in desired.all_nodes
-        if n.sentinel and world.servers[n.name].runs and world.servers[n.name].id != server.id
+        s.announced for s in world.servers.values() if s.sentinel and s.runs and s.id != server.id
     ) + tuple(Address(*a) for a in server.stale_addresses)
     settings = dict(server.watch_settings)
     quorum = int(settings.get("quorum", "0"))
     replicas = tuple(
-        Address(*n.announced)
-        for n in desired.all_servers
-        if world.servers[n.name].has_config and n.announced != server.watched
+        s.announced
+        for s in world.servers.values()
+        if s.has_config and not s.sentinel and s.announced != server.watched
     )
     entry = SentinelEntry(
         setup.spec.name,
@@ -405,19 +350,15 @@ def _monitored(setup: Setup, world: World, desired: Desired, server: Server) -> 
     return (entry,)
 
 
-def _cluster_view(world: World, desired: Desired, server: Server) -> ClusterView:
+def _cluster_view(world: World, server: Server) -> ClusterView:
     entries = [_entry(world, server.id, "myself", server)]
-    for node in desired.all_servers:
-        other = world.servers[node.name]
+    for other in world.servers.values():
         if other.id and other.id in server.known_ids and other.id != server.id:
-            entries.append(
-                _entry(world, other.id, "" if other.runs else "fail", other, Address(*node.announced))
-            )
+            entries.append(_entry(world, other.id, "" if other.runs else "fail", other, other.announced))
     for stale_id, address in world.stale_entries.items():
         if stale_id in server.known_ids:
             # A node that answers with a new ID takes the address from the old entry (Redis 7.0, Valkey 9.1).
-            successor = desired.at(address)
-            taken = successor is not None and world.servers[successor.name].runs
+            taken = any(s.runs and s.announced == address for s in world.servers.values())
             entries.append(
                 _entry(world, stale_id, "noaddr" if taken else "fail", Server(), None if taken else address)
             )
@@ -448,8 +389,7 @@ def _entry(
 
 
 def plan_of(setup: Setup, world: World) -> Plan:
-    desired = desired_of(setup, world)
-    plan = planner.plan(desired, _observed(setup, world, desired))
+    plan = planner.plan(desired_of(setup, world), observe(setup, world))
     assert len(list(plan)) == len(plan.ids), "two steps of one plan have the same identifier"
     return plan
 
@@ -502,6 +442,9 @@ def _write_files(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
         "files": {f.path: f.digest for f in node.files},
         "file_settings": dict(node.settings),
         "file_acl": node.acl,
+        "paths": node.paths,
+        "sentinel": node.sentinel,
+        "announced": Address(*node.announced),
     }
     if not server.has_config:
         changes["has_config"] = True
@@ -555,7 +498,7 @@ def _meet(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     members = [*desired.servers, *(n for n in desired.leaving if world.servers[n.name].runs)]
     member_ids = frozenset(world.servers[n.name].id for n in members)
     known = frozenset(i for n in members for i in world.servers[n.name].known_ids) | member_ids
-    is_new_cluster = in_creation(desired, _observed(setup, world, desired))
+    is_new_cluster = in_creation(desired, observe(setup, world))
     for node in members:
         server = world.servers[node.name]
         assert server.runs, "the server is not running"

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import Setup, _observed, apply_all, bare, desired_of, with_new_nodes
+from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe, with_new_nodes
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
@@ -26,7 +26,7 @@ def after_edit(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -
     old_setup, new_setup = (Setup.of(Spec.model_validate(common | dict(keys))) for keys in (before, after))
     world = with_new_nodes(new_setup, apply_all(old_setup, bare(old_setup)))
     desired = desired_of(new_setup, world)
-    observed = _observed(new_setup, world, desired)
+    observed = observe(new_setup, world)
     info = {
         "used_memory": str(data + MIB),
         "used_memory_dataset": str(data),

@@ -92,8 +92,16 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "activating"}}, [], ""),
-        ({"services": {}}, ["start:h1:6379", "start:h1:26379"], "is not running"),
-        ({"enabled_units": frozenset()}, ["start:h1:6379", "start:h1:26379"], "not start after a reboot"),
+        (
+            {"services": {LAYOUT.firewall_unit: "active"}},
+            ["start:h1:6379", "start:h1:26379"],
+            "is not running",
+        ),
+        (
+            {"enabled_units": {LAYOUT.firewall_unit}},
+            ["start:h1:6379", "start:h1:26379"],
+            "not start after a reboot",
+        ),
         (
             {"kernel": {"transparent_hugepage": "always"}},
             ["prepare-host:h1"],
@@ -135,7 +143,10 @@ def test_only_wrong_and_writable_kernel_settings_are_changed(
 def test_firewall_is_added_and_removed() -> None:
     """Otherwise clients would stay blocked after allow_from is removed from the file."""
     with_allow_from = setup_of(allow_from=["198.51.100.0/24"])
-    world = apply_all(SETUP, bare(SETUP))
+    world = bare(SETUP)
+    for host in world.machines:  # with nft, a host always has rules
+        world = world.with_machine(host, tools=frozenset({"bash", "ss"}))
+    world = apply_all(SETUP, world)
     assert plan_of(with_allow_from, world).ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
     firewall_on = apply_all(with_allow_from, world)
     assert firewall_on.machines["h1"].firewall

@@ -139,7 +139,9 @@ def test_pinning_another_version_plans_a_restart(pin: str | None, restarts: bool
 def test_new_settings_wait_for_the_upgraded_server() -> None:
     setup = setup_of(REDIS_7)
     world = running(setup, {"maxmemory": "5"}).with_machine("h1", engine=Engine("redis", Version(7, 2, 5)))
-    (step,) = steps(setup, world)
+    assert [step.action for step in steps(setup, world)] == ["set"]  # the file asks for no upgrade
+    engine = setup.spec.engine.model_copy(update={"version": "7.2.5"})
+    (step,) = steps(replace(setup, spec=setup.spec.model_copy(update={"engine": engine})), world)
     assert step.id == f"restart:{NAME}"
     assert step.why.startswith("it runs redis 7.0.15, and redis 7.2.5 is wanted; it has no replica")
 

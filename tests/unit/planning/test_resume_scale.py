@@ -15,9 +15,9 @@ from tests.unit.planning.simulate import (
     apply_all,
     bare,
     fail_over,
-    membership_of,
     plan_of,
     run_step,
+    state_of,
     stop,
     with_new_nodes,
 )
@@ -79,7 +79,7 @@ def test_change_of_size_resumes_after_any_interruption(
 
 def assert_scaled(setup: Setup, world: World) -> None:
     """Asserts that node counts match the file, all nodes run, and no node lists a removed one."""
-    membership = membership_of(setup, world)
+    membership = state_of(setup, world).outline.membership
     assert not membership.leaving
     assert not membership.joining
     wanted = {n.name for n in membership.placement.nodes}
@@ -257,7 +257,7 @@ def test_added_hosts_spread_a_deployment_until_it_survives_any_host(
         world = apply_all(setup, world)
         assert_scaled(setup, world)
     spec = setup.spec.model_copy(update={"accept_risk": False})
-    placement = membership_of(setup, world).placement
+    placement = state_of(setup, world).outline.membership.placement
     assert placement_risk(spec, placement) is None
     if spec.mode == "cluster":  # applications have this address, whichever role it has
         assert f"{spec.hosts[0].name}:{spec.port}" in {node.name for node in placement.nodes}

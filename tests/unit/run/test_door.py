@@ -17,8 +17,8 @@ from redkeep.model.advice import commands_in
 from redkeep.planning.migration.facts import Facts
 from redkeep.planning.migration.next import refusal as planner_refusal
 from redkeep.planning.migration.record import Migration
-from redkeep.run.deployment import Deployment
 from redkeep.run.door import GUARDS, blocked_by
+from redkeep.run.session import Session
 
 SOURCE = Path(redkeep.__file__).parent
 
@@ -29,7 +29,13 @@ OTHER_COMMANDS = {
 }
 #: Files that open a deployment only to look at it.
 LOOKING_FILES = {
-    *("usecases/cli.py", "usecases/log.py", "usecases/plan.py", "usecases/status.py", "usecases/url.py"),
+    *(
+        "usecases/cli.py",
+        "usecases/log.py",
+        "usecases/apply/plan.py",
+        "usecases/status.py",
+        "usecases/url.py",
+    ),
     *("usecases/recover.py", "watch/deployments.py", "doctor/explain/figures/__init__.py", "drill/demo.py"),
     *("backup/rehearsal.py", "backup/keyhistory.py", "keys/accounting.py", "doctor/top.py"),
     "run/opening.py",
@@ -74,7 +80,7 @@ def test_every_file_that_opens_or_locks_a_deployment_uses_the_door_or_only_looks
 
 def test_the_lock_refuses_a_command_that_did_not_use_the_door() -> None:
     async def lock() -> None:
-        async with Deployment.__new__(Deployment).locked("restart"):
+        async with Session(*[None] * 7).locked("restart"):
             pass
 
     with pytest.raises(RuntimeError, match="without begin_change"):

@@ -199,5 +199,5 @@ def test_host_name_cannot_escape_the_state_folder(pki: Pki) -> None:
 
 
 def test_importing_deployment_does_not_load_cryptography() -> None:
-    code = "import redkeep.run.deployment, sys; sys.exit('cryptography' in sys.modules)"
+    code = "import redkeep.run.observing, sys; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

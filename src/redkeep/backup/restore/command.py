@@ -38,10 +38,11 @@ from redkeep.model.advice import Run, about
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.planning.restore import REQUEST_KEY
-from redkeep.run.deployment import Deployment
 from redkeep.run.door import begin_change
 from redkeep.run.jobs.records import HostUnfit
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 
 
 async def restore(
@@ -125,8 +126,8 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
     return result
 
 
-async def _connect(stack: contextlib.AsyncExitStack, deployment: Deployment) -> Primaries:
-    state = await deployment.observe(hosts=False)
+async def _connect(stack: contextlib.AsyncExitStack, deployment: Session) -> Primaries:
+    state = await current_state(deployment)
     require_primaries(deployment, state)
     require_writes(deployment, state)
     return await stack.enter_async_context(primaries_of_deployment(deployment, state))

@@ -24,11 +24,11 @@ from redkeep.model.formats import MALFORMED
 from redkeep.model.work import RestoreRequest
 from redkeep.planning.hostfiles.acl import CLOSED_MARK
 from redkeep.planning.restore import REQUEST_KEY, Facts, is_filled, lacks_stage, next_step
-from redkeep.run.deployment import Deployment
+from redkeep.run.session import Session
 from redkeep.state.hostrecords import UNFINISHED
 
 
-def continues(deployment: Deployment, chosen: Backup, options: RestoreOptions) -> bool:
+def continues(deployment: Session, chosen: Backup, options: RestoreOptions) -> bool:
     """Whether this restore continues an interrupted one. Once that one is filled, another backup begins a new restore."""
     requests = deployment.unfinished.requests
     if not (options.replaces_all and requests.get(REQUEST_KEY)):

@@ -25,10 +25,11 @@ from redkeep.model.formats import MALFORMED
 from redkeep.model.values import Value
 from redkeep.model.work import RestoreRequest
 from redkeep.planning.restore import REQUEST_KEY, Facts, Next, is_filled, next_step
-from redkeep.run.deployment import Deployment
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import JOB, RESTORE_JOB, HostUnfit, JobDied, JobStopped, error_as_json
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for, wait_or_fail
 from redkeep.state.unfinished import restore_status
 from redkeep.tasks import in_background
@@ -48,7 +49,7 @@ class Interrupted(RedkeepError):
 
 
 async def follow(
-    deployment: Deployment,
+    deployment: Session,
     leader: Job,
     options: RestoreOptions,
     approve: Approve,
@@ -98,7 +99,7 @@ async def follow(
         raise JOB.damaged(tr("host {host}: {folder}", host=leader.host.name, folder=leader.folder)) from None
 
 
-async def _step_if_filled(deployment: Deployment) -> Next | None:
+async def _step_if_filled(deployment: Session) -> Next | None:
     with contextlib.suppress(RedkeepError):
         await deployment.unfinished.read()
         if is_filled(deployment.unfinished.requests):
@@ -107,7 +108,7 @@ async def _step_if_filled(deployment: Deployment) -> Next | None:
 
 
 async def _answer(
-    deployment: Deployment,
+    deployment: Session,
     job: Job,
     asked: dict[str, Any],
     options: RestoreOptions,
@@ -124,13 +125,13 @@ async def _answer(
         async with in_background(show_presence()):
             if "text" in asked:
                 return {"result": await approve(question(recognized(str(asked["text"]))))}
-            async with primaries_of_deployment(deployment, await deployment.observe(hosts=False)) as target:
+            async with primaries_of_deployment(deployment, await current_state(deployment)) as target:
                 return {"result": (await save_to_file(deployment, target, options, emit)).as_json()}
     except RedkeepError as error:
         return {"error": error_as_json(error)}
 
 
-async def cancel_unless_begun(deployment: Deployment, leader: Job, others: Sequence[Job]) -> Interrupted:
+async def cancel_unless_begun(deployment: Session, leader: Job, others: Sequence[Job]) -> Interrupted:
     """After Ctrl-C: ends a restore that has changed nothing yet. A later one continues, because keys are missing."""
     with contextlib.suppress(RedkeepError):
         view = await _ask_to_cancel(leader)
@@ -159,16 +160,16 @@ def _has_begun(view: JobView) -> bool:
     return bool(view.state and view.state.get("begun"))
 
 
-def _command_of(deployment: Deployment, view: JobView) -> str:
+def _command_of(deployment: Session, view: JobView) -> str:
     """Returns the command that repeats the restore of this leader."""
     return RestoreRequest.read(view.about, released="arguments").command(deployment.file)
 
 
-def follow_command(deployment: Deployment) -> str:
+def follow_command(deployment: Session) -> str:
     return Run("restore", "--follow", file=deployment.file)
 
 
-async def last_restore(deployment: Deployment) -> tuple[Job, JobView] | None:
+async def last_restore(deployment: Session) -> tuple[Job, JobView] | None:
     """Returns the leader of the restore that runs, or else of the last one."""
     jobs = _jobs(deployment)
     views = await asyncio.gather(*(job.look() for job in jobs))
@@ -176,7 +177,7 @@ async def last_restore(deployment: Deployment) -> tuple[Job, JobView] | None:
     return max(led, key=lambda each: (each[1].running, each[1].about["started"]), default=None)
 
 
-async def forget_last_restore(deployment: Deployment) -> None:
+async def forget_last_restore(deployment: Session) -> None:
     """Before a restore through the operator's computer, so that the result of an earlier one is not taken for its own."""
     await asyncio.gather(*(job.remove() for job in _jobs(deployment)))
 
@@ -272,14 +273,14 @@ async def stop(spec: Spec, file: Path, *, approve: Approve) -> Stopped:
         )
 
 
-async def _unfinished_text(deployment: Deployment) -> str:
+async def _unfinished_text(deployment: Session) -> str:
     """Returns what ``status`` says about an unfinished restore."""
     if not deployment.unfinished.requests.get(REQUEST_KEY):
         return ""
-    return restore_status(deployment.unfinished, (await deployment.observe()).observed)[0]
+    return restore_status(deployment.unfinished, (await current_state(deployment)).observed)[0]
 
 
-async def _require_restore(deployment: Deployment) -> tuple[Job, JobView]:
+async def _require_restore(deployment: Session) -> tuple[Job, JobView]:
     """The host that does not answer might have led a later restore than the others know of."""
 
     async def is_led_or_over() -> bool:
@@ -320,11 +321,11 @@ async def _require_restore(deployment: Deployment) -> tuple[Job, JobView]:
     return found
 
 
-def _jobs(deployment: Deployment) -> list[Job]:
+def _jobs(deployment: Session) -> list[Job]:
     return [Job(host, deployment.layout, RESTORE_JOB) for host in deployment.fleet.reachable_hosts.values()]
 
 
-async def _end(deployment: Deployment, leader: Job, others: Sequence[Job], *, failed: bool) -> None:
+async def _end(deployment: Session, leader: Job, others: Sequence[Job], *, failed: bool) -> None:
     """Waits for the jobs, which end just after the leader. Until then, their locks would refuse the next command."""
     # If the leader has failed at its start, the others are still waiting for it.
     endings = [job.stop() if failed else job.look(wait=_END_SECONDS) for job in others]

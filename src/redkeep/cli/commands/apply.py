@@ -17,7 +17,7 @@ from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
-    from redkeep.usecases.apply import ApplyResult
+    from redkeep.usecases.apply.command import ApplyResult
 
 
 def apply(
@@ -48,28 +48,26 @@ def apply(
     """
     spec, takeover_password = load_for_apply(file)
     asks = sys.stdin.isatty() and sys.stderr.isatty() and not (yes and applications_ready)
-    from redkeep.usecases.preconnect import connect_early
+    from redkeep.usecases.apply.preconnect import connect_early
 
     async def apply_and_resume(approve: Approve, emit: Emit) -> ApplyResult:
-        sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply")
+        sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply.command")
         from redkeep.backup.hosts import set_up
-        from redkeep.usecases.apply import apply as use_case
+        from redkeep.usecases.apply.command import ApplyOptions
+        from redkeep.usecases.apply.command import apply as use_case
 
         applied = await use_case(
             spec,
             file,
+            ApplyOptions(remove or (), lost or (), sessions, adopt=takeover_password),
             approve=approve,
             emit=emit,
             show=lambda planned: err(plan_text(planned, asked_next=asks)),
-            sessions=sessions,
-            remove=remove or (),
-            lost=lost or (),
             after=set_up,
-            adopt=takeover_password,
         )
         if not (applied.ok and applied.unfinished):
             return applied
-        from redkeep.usecases.resume import resume
+        from redkeep.usecases.apply.resume import resume
 
         return await resume(spec, file, applied, approve=approve, emit=emit)
 

@@ -18,7 +18,7 @@ from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
-    from redkeep.usecases.plan import PlanReport
+    from redkeep.usecases.apply.plan import PlanReport
 
 
 def plan(
@@ -38,7 +38,7 @@ def plan(
     there is a plan.
     """
     spec, takeover_password = load_for_apply(file)
-    from redkeep.usecases.plan import plan as use_case
+    from redkeep.usecases.apply.plan import plan as use_case
 
     result = run(lambda approve, emit: use_case(spec, file, approve=approve, adopt=takeover_password))
     show(result, json, lambda planned: plan_text(planned, before_question=False, everything=everything))

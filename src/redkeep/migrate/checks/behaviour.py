@@ -91,7 +91,7 @@ async def changed_settings(sides: Sides) -> list[Change]:
         *await _denied_commands(sides),
         *(change for _, change in await login_changes(sides)),
     ]
-    if not sides.resumed and not sides.deployment.unfinished.was_applied(spec):
+    if not sides.resumed and sides.deployment.edit.waits:
         names = {change.name for change in changes}
         pending = [change.name for change in _compare(sides, old, running) if change.name not in names]
         if spec.application.deny and not await _denies_as_written(sides):

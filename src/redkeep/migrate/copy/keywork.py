@@ -24,9 +24,10 @@ from redkeep.migrate.copy.keysteps import Json, KeySteps, key_steps
 from redkeep.migrate.copy.oldlogin import connect_again, describe_old
 from redkeep.migrate.sides import Sides
 from redkeep.model.events import Note
-from redkeep.run.deployment import State
+from redkeep.planning.derive import State
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import JobStopped
+from redkeep.run.observing import current_state
 from redkeep.state.unfinished import FIRST_STEP
 
 #: Below both limits, a job on this computer would take longer to start than the work takes.
@@ -105,7 +106,7 @@ class KeyWork:
         sides, state = self._sides, self._sides.state
         # An earlier part of the command can have started the new server, or have changed its role.
         if sides.migration.copied or sides.new_node.name not in state.observed.views:
-            state = await sides.deployment.observe()
+            state = await current_state(sides.deployment, sides.state)
         old = await describe_old(sides.old_primaries, sides.migration.source)
         few = (
             sum(sides.old_primaries.databases.values()) < _FEW_KEYS

@@ -26,6 +26,7 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.migration.facts import newest_server
 from redkeep.planning.provision import has_lost_its_files, is_started
+from redkeep.run.observing import current_state
 from redkeep.run.snapshots import save_snapshot, wait_for_disk
 from redkeep.run.steps.processes import stop
 
@@ -91,7 +92,7 @@ async def _start_stopped(sides: Sides, nodes: Sequence[DesiredNode]) -> None:
         async with sides.only_warn(tr("{node} does not start", node=node.name)):
             await sides.run_step(Step("start", "start", node.host, node.name))
     if stopped:
-        sides.state = await sides.deployment.observe()
+        sides.state = await current_state(sides.deployment, sides.state)
 
 
 async def elect(sides: Sides) -> None:

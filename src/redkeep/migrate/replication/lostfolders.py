@@ -6,6 +6,7 @@ from redkeep.messages import tr
 from redkeep.migrate.sides import Sides
 from redkeep.model.events import Note
 from redkeep.planning.desired import DesiredNode
+from redkeep.run.observing import current_state
 from redkeep.run.steps.datafolder import leave_deleted_folder
 from redkeep.run.steps.processes import stop
 from redkeep.run.steps.provision import create_folders
@@ -32,4 +33,4 @@ async def _recreate(sides: Sides, node: DesiredNode) -> None:
     await stop(context, node)
     await context.host(node.host).write([node.initial_config], user=context.fleet.layout.user)
     await sides.run_step(node.step("start", "start", ""))
-    sides.state = await sides.deployment.observe()
+    sides.state = await current_state(sides.deployment, sides.state)

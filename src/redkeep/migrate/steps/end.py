@@ -112,7 +112,7 @@ async def leave_old(sides: Sides) -> None:
     if not sides.old_error:
         async with sides.only_warn(tr("it is not proven that the old server refuses writes")):
             sides.report(blocked=await blocked_writes(sides))
-    await leave_old_server(sides.deployment)
+    await leave_old_server(sides.deployment, sides.state)
 
 
 async def may_cancel(sides: Sides) -> None:

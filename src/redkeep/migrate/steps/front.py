@@ -24,6 +24,7 @@ from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.migration.record import Migration
+from redkeep.run.observing import current_state
 from redkeep.run.proxyhealth import write_problem
 from redkeep.wire import replies
 from redkeep.wire.client import Client
@@ -62,7 +63,7 @@ async def stand_in_front(sides: Sides) -> None:
     elif not (text := why_not_in_front(sides)):
         old = as_old_server(migration)
         await deployment.unfinished.put(FRONT, old.as_dict("host", "port", "ca", "certificate"))
-        await update_proxies(deployment)
+        await update_proxies(deployment, sides.state)
         await _warn(sides)
         return
     sides.emit(Note(tr("warning: {text}", text=text)))
@@ -86,7 +87,7 @@ def why_not_in_front(sides: OldSide) -> str:
 
 
 async def _warn(sides: Sides) -> None:
-    state = await sides.deployment.observe(engine=False)
+    state = await current_state(sides.deployment, sides.state, engine=False)
     for proxy, view in reachable_proxies(state.desired, state.observed):
         if problem := await write_problem(sides.deployment, state, state.observed, proxy, view):
             sides.emit(
@@ -131,9 +132,8 @@ async def cutover_changes(sides: Sides) -> list[str]:
     if not sides.endpoint:
         return []
     deployment = sides.deployment
-    ours = {
-        a for record in deployment.proxies.records(public_servers=True).values() for a in record.addresses
-    }
+    records = sides.state.observation.proxies.records(deployment.spec, public_servers=True)
+    ours = {a for record in records.values() for a in record.addresses}
     ours |= {a for host in sides.state.addresses.hosts.values() for a in (host.private, host.public)}
     lines = replies.text(await optional(sides.old.client, "CLIENT", "LIST") or b"").splitlines()
     clients = [
@@ -155,4 +155,4 @@ async def cutover_changes(sides: Sides) -> list[str]:
 async def hold_connections(sides: Sides) -> None:
     """Before the swap: new connections wait, and the open ones get a moment to end. So applications see no READONLY."""
     if sides.deployment.old_server:
-        await update_proxies(sides.deployment)
+        await update_proxies(sides.deployment, sides.state)

@@ -11,18 +11,20 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, confirm, question
 from redkeep.model.proxy import FRONT, OldServer
 from redkeep.model.topology import Address, ProxyView, Unreachable
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredProxy
 from redkeep.planning.endpoint import reachable_proxies, update_reason
 from redkeep.planning.hostfiles.haproxy import HARD_STOP_MS, ProxyConfig
 from redkeep.planning.migration.record import MIGRATE
-from redkeep.run.deployment import Deployment
 from redkeep.run.door import begin_change
+from redkeep.run.observing import with_current_proxies
 from redkeep.run.opening import open_deployment
+from redkeep.run.session import Session
 from redkeep.run.steps.proxies import update_proxy
 from redkeep.tasks import raise_first_error
 
 
-def require_reachable_proxies(deployment: Deployment) -> None:
+def require_reachable_proxies(deployment: Session) -> None:
     for name in deployment.proxies.in_file.keys() & deployment.proxies.recorded.keys():
         if isinstance(view := deployment.proxies.views[name], Unreachable):
             raise HostUnreachable(
@@ -35,7 +37,7 @@ def require_reachable_proxies(deployment: Deployment) -> None:
             )
 
 
-def abandoned_proxies(deployment: Deployment) -> list[str]:
+def abandoned_proxies(deployment: Session) -> list[str]:
     """Warns about each proxy that has left the deployment file but still has its old configuration."""
     return [
         tr("the proxy on {name} is not updated, so its applications can lose the primary", name=name)
@@ -43,11 +45,11 @@ def abandoned_proxies(deployment: Deployment) -> list[str]:
     ]
 
 
-async def update_proxies(deployment: Deployment) -> None:
+async def update_proxies(deployment: Session, state: State) -> None:
     """Gives the reachable proxies the configuration for the stored phase, and waits for their old connections to end."""
     if not deployment.proxies.recorded:
         return
-    state = await deployment.observe_proxies()
+    state = await with_current_proxies(deployment, state)
     updates = [
         update_proxy(deployment.fleet.proxies.hosts[proxy.host], proxy, view)
         for proxy, view in reachable_proxies(state.desired, state.observed)
@@ -58,7 +60,7 @@ async def update_proxies(deployment: Deployment) -> None:
         await asyncio.sleep(HARD_STOP_MS / 1000)
 
 
-async def lead_without_hosts(deployment: Deployment, old: OldServer) -> None:
+async def lead_without_hosts(deployment: Session, old: OldServer) -> None:
     """Gives the proxies a configuration with only the old server."""
     proxies = deployment.proxies
     await proxies.observe({}, (), ())
@@ -73,10 +75,10 @@ async def lead_without_hosts(deployment: Deployment, old: OldServer) -> None:
             )
 
 
-async def leave_old_server(deployment: Deployment) -> None:
+async def leave_old_server(deployment: Session, state: State) -> None:
     if FRONT in deployment.unfinished.requests:
         await deployment.unfinished.put(FRONT, None)
-        await update_proxies(deployment)
+        await update_proxies(deployment, state)
 
 
 async def finish_cancelled(spec: Spec, file: Path, approve: Approve) -> str:
@@ -85,7 +87,7 @@ async def finish_cancelled(spec: Spec, file: Path, approve: Approve) -> str:
         old = deployment.old_server
         if old is None or MIGRATE in deployment.unfinished.requests:
             return ""
-        await begin_change(deployment, "migrate")
+        state = await begin_change(deployment, "migrate")
         require_reachable_proxies(deployment)
         address = Address(old.host, old.port)
         change = tr("those that use the endpoint no longer see the keys of {address}", address=address)
@@ -99,5 +101,5 @@ async def finish_cancelled(spec: Spec, file: Path, approve: Approve) -> str:
         )
         await confirm(approve, approval, next=tr("run the command again"))
         async with deployment.locked("migrate"):
-            await leave_old_server(deployment)
+            await leave_old_server(deployment, state)
         return str(address)

@@ -72,6 +72,7 @@ from redkeep.planning.migration.facts import IMPOSSIBLE_REPLICA_COUNT
 from redkeep.planning.migration.texts import advice
 from redkeep.planning.provision import has_lost_its_files
 from redkeep.planning.switchover import NOWHERE
+from redkeep.run.observing import current_state
 from redkeep.run.waiting import wait_for
 
 _SWAP_DETAIL = tr(
@@ -252,7 +253,7 @@ async def _check_no_failover(sides: Sides) -> None:
     """Refuses if the Sentinels have promoted another server meanwhile: that server would remain a primary."""
     if sides.into_cluster:
         return
-    views = (await sides.deployment.observe()).observed.views
+    views = (await current_state(sides.deployment, sides.state)).observed.views
     others = [name for name, view in views.items() if view.role == "primary" and name != sides.new_node.name]
     if others:
         await sides.settle("moved")

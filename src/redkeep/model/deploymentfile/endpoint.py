@@ -8,6 +8,7 @@ from typing import Annotated, Any
 from pydantic import Field, StrictInt, model_validator
 
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.affects import PER_COMPUTER
 from redkeep.model.deploymentfile.hosts import LOCAL, Fingerprint, IpAddress, Name, SpecModel, SshTarget
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.topology import Address
@@ -17,7 +18,7 @@ class ApplicationHost(SpecModel):
     """A machine that runs applications. A name alone is one of the deployment's `hosts`, or `local` for this machine."""
 
     name: Name = Field(description="Name of the host in plans and logs.")
-    ssh: SshTarget | None = Field(
+    ssh: Annotated[SshTarget | None, PER_COMPUTER] = Field(
         default=None,
         description="Where to log in. Default: as the host of this name under `hosts`, or else the name.",
     )
@@ -25,7 +26,7 @@ class ApplicationHost(SpecModel):
         default=None,
         description="The address from which it reaches the internet, for `allow_from`. Default: the address in `ssh`.",
     )
-    fingerprint: Fingerprint | None = Field(
+    fingerprint: Annotated[Fingerprint | None, PER_COMPUTER] = Field(
         default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
     )
 

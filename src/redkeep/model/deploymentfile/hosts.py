@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
 
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.affects import PER_COMPUTER
 from redkeep.model.deploymentfile.problems import BadValue
 
 LOCAL = "local"
@@ -151,7 +152,7 @@ class HostSpec(SpecModel):
     """A machine that runs servers. Write ``local`` for this machine."""
 
     name: Name = Field(description="Name of the host in plans, logs and other keys of this file.")
-    ssh: SshTarget = Field(
+    ssh: Annotated[SshTarget, PER_COMPUTER] = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )
@@ -171,7 +172,7 @@ class HostSpec(SpecModel):
         description="Hosts of one network reach each other by private addresses. Default: the part of `zone` before the "
         "slash; without `zone`, the /16 (IPv6: /48) of the private address.",
     )
-    fingerprint: Fingerprint | None = Field(
+    fingerprint: Annotated[Fingerprint | None, PER_COMPUTER] = Field(
         default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
     )
     data_dir: DataDirPath | None = Field(

@@ -1,4 +1,4 @@
-"""A deployment file as a flat list of keys and values, to compare it with the file that was applied last."""
+"""A deployment file as a flat list of keys and values, as the hosts record it. ``edit.py`` compares two such lists."""
 
 from __future__ import annotations
 
@@ -6,30 +6,20 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from redkeep.messages import tr
+from redkeep.model.deploymentfile.affects import OPERATOR
+from redkeep.model.deploymentfile.digest import unrecorded
+from redkeep.model.deploymentfile.keypaths import affects, kinds_in, path_of
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.sizes import format_size
-from redkeep.model.values import Value
 
 #: dotted key, such as ``settings.hz`` or ``hosts.sz-1.zone`` -> its value as text
 KeyValues = Mapping[str, str]
 
 
-class KeyChange(Value):
-    key: str
-    #: ``None`` if that file lacks the key
-    old: str | None
-    new: str | None
-
-    @property
-    def text(self) -> str:
-        old, new = (tr("(not set)") if v is None else v or tr("(empty)") for v in (self.old, self.new))
-        return f"{self.key}: " + old + " -> " + new
-
-
 def key_values(spec: Spec) -> dict[str, str]:
-    """A top-level key has its default if the file lacks it. Sections have only what the file says."""
-    scalars = {key: value for key, value in spec if isinstance(value, str | int)}
+    """Sections have only what the file says. A top-level key has its default too, if released records have it."""
+    left_out = unrecorded(spec)
+    scalars = {key: value for key, value in spec if isinstance(value, str | int) and key not in left_out}
     document = spec.model_dump(mode="json", exclude_defaults=True) | scalars
     document["engine"] = spec.engine.model_dump(mode="json", exclude_unset=True) or None
     document["maxmemory"] = format_size(spec.maxmemory) if isinstance(spec.maxmemory, int) else spec.maxmemory
@@ -50,7 +40,57 @@ def _flat(key: str, value: Any) -> Iterator[tuple[str, str]]:
         yield key, str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def key_changes(old: KeyValues, new: KeyValues) -> tuple[KeyChange, ...]:
-    return tuple(
-        KeyChange(k, old.get(k), new.get(k)) for k in sorted({*old, *new}) if old.get(k) != new.get(k)
-    )
+def spec_of(keys: KeyValues, edited: Spec) -> Spec | None:
+    """Returns the file that has these recorded keys, or ``None`` if they do not tell it.
+
+    It has the keys of ``edited`` that concern only the operator. The result is for comparisons: a compromised host can
+    have written the record, so connect to no address in it.
+    """
+    wanted, present = _of_hosts(keys), key_values(edited)
+    document: dict[str, Any] = {}
+    try:
+        for key, text in wanted.items():
+            if key.endswith(".password_sha256") and text == present.get(key):
+                _put(document, key, list(edited.accounts[path_of(key)[1][0]].password_sha256))
+            else:
+                _put(document, key, _value_of(key, text))
+        for section in (document, document.get("endpoint", {})):
+            if "hosts" in section:
+                section["hosts"] = [{"name": name, **host} for name, host in section["hosts"].items()]
+        spec = Spec.model_validate(document)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return None
+    if _of_hosts(key_values(spec)) != wanted:
+        return None
+    return spec.model_copy(update={name: value for name, value in edited if OPERATOR in affects(name)})
+
+
+def _of_hosts(keys: KeyValues) -> dict[str, str]:
+    """A record has only the digest of a password's command. In its place stands a command that fails."""
+    return {
+        key: "false" if key.endswith(".command") else text
+        for key, text in keys.items()
+        if OPERATOR not in affects(key)
+    }
+
+
+def _put(document: dict[str, Any], key: str, value: Any) -> None:
+    *sections, name = (part for part, _ in path_of(key))
+    for section in sections:
+        document = document.setdefault(section, {})
+    document[name] = value
+
+
+def _value_of(key: str, text: str) -> Any:
+    """Reverses ``_flat`` for one value."""
+    field = path_of(key)[-1][1]
+    kinds = [*kinds_in(field.annotation)] if field else []
+    if text == "{}" and not key.startswith("settings."):
+        return {}
+    if key == "backup.every":
+        return f"{text}s"
+    if tuple in kinds and text.startswith("["):
+        return [int(item) if int in kinds else item for item in text[1:-1].split(", ") if item]
+    if text in ("true", "false") and (bool in kinds or True in kinds):
+        return text == "true"
+    return int(text) if int in kinds and text.lstrip("-").isdecimal() else text

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.affects import PER_COMPUTER
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
@@ -138,7 +139,7 @@ class EngineSpec(SpecModel):
         description="tarball: a source archive, relative to this file; binary: the server program's absolute "
         "path on the hosts (on the host `local`, it may also be relative to this file).",
     )
-    # These two are excluded from the digest of the applied file (state/unfinished.py): they do not change the servers.
+    # These two are excluded from the digest of the applied file (digest.py): they do not change the servers.
     run_tests: StrictBool = Field(
         default=False,
         exclude=True,
@@ -154,10 +155,10 @@ class EngineSpec(SpecModel):
 class SecretSource(SpecModel):
     """The source of a password: either `env` or `command`."""
 
-    env: Variable | None = Field(
+    env: Annotated[Variable | None, PER_COMPUTER] = Field(
         default=None, description="The environment variable that holds the password."
     )
-    command: Annotated[StrictStr, Field(min_length=1)] | None = Field(
+    command: Annotated[Annotated[StrictStr, Field(min_length=1)] | None, PER_COMPUTER] = Field(
         default=None,
         description="A command that prints the password, run by the shell on the operator's computer.",
     )

@@ -1,6 +1,7 @@
 """Defines the top-level keys of the deployment file, and their defaults. ``load.py`` reads such a file.
 
-sections.py and hosts.py have the nested sections. checks.py checks keys against each other.
+Each key declares what it affects (affects.py). sections.py and hosts.py have the nested sections.
+checks.py checks keys against each other.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictI
 
 from redkeep.model.deploymentfile import managedsettings, sections
 from redkeep.model.deploymentfile.accounts import AccountName, AccountSection
+from redkeep.model.deploymentfile.affects import ALL_HOSTS, EACH_HOST, MEMBERS, OPERATOR
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.endpoint import EndpointSpec
 from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
@@ -43,26 +45,26 @@ def _without_default(schema: dict[str, Any]) -> None:
 class Spec(SpecModel):
     """A deployment, with every default filled in."""
 
-    name: Name = Field(
+    name: Annotated[Name, ALL_HOSTS] = Field(
         default="main", description="Name of the deployment; used in folder and service names."
     )
-    mode: Mode = Field(
+    mode: Annotated[Mode, ALL_HOSTS] = Field(
         description="standalone: one primary and optional replicas, no automatic failover; sentinel: one primary, "
         "its replicas, and Sentinels that promote a replica if the primary fails; "
         "cluster: several primaries that share the keys."
     )
-    engine: EngineSpec = Field(
+    engine: Annotated[EngineSpec, ALL_HOSTS] = Field(
         default=EngineSpec(flavor="redis", source="package"),
         json_schema_extra=_without_default,
         description="The server software. Default: the first apply chooses a supported package, else a bundled "
         "server, else a build from source; on the host `local`, the bundled valkey.",
     )
-    shards: Annotated[StrictInt, Field(ge=1, le=1000)] = Field(
+    shards: Annotated[StrictInt, Field(ge=1, le=1000), ALL_HOSTS | MEMBERS] = Field(
         default=1,
         json_schema_extra=_without_default,
         description="Number of primaries. Default: 3 in a cluster, else 1.",
     )
-    replicas: Annotated[StrictInt, Field(ge=0, le=20)] = Field(
+    replicas: Annotated[StrictInt, Field(ge=0, le=20), ALL_HOSTS | MEMBERS] = Field(
         default=0,
         json_schema_extra=_without_default,
         description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
@@ -70,70 +72,73 @@ class Spec(SpecModel):
     maxmemory: Annotated[
         int | Literal["auto"] | None,
         BeforeValidator(sections.validate_memory, json_schema_input_type=str | int | None),
+        EACH_HOST,
     ] = Field(
         default=None,
         description="Memory for data on each server: 2GiB, 512mb, or bytes; units as in redis.conf. "
         "auto: what the smallest host can hold, save, back up and restore. Default: no limit.",
     )
-    persistence: Persistence = Field(
+    persistence: Annotated[Persistence, ALL_HOSTS] = Field(
         default="rdb",
         json_schema_extra=_without_default,
         description="What is written to disk: snapshots (rdb), the append-only file (aof). Default: rdb, or "
         "rdb+aof if backup.every is set. With aof, backups get new writes every minute; with rdb, only snapshots.",
     )
-    appendfsync: Literal["everysec", "always", "no"] = Field(
+    appendfsync: Annotated[Literal["everysec", "always", "no"], EACH_HOST] = Field(
         default="everysec", description="When the append-only file is forced to disk."
     )
-    data_dir: DataDirPath | None = Field(
+    data_dir: Annotated[DataDirPath | None, ALL_HOSTS] = Field(
         default=None,
         description="Folder on the hosts' data disk in which the servers keep their data. Default: /var/lib/redkeep.",
     )
-    eviction: Eviction = Field(
+    eviction: Annotated[Eviction, EACH_HOST] = Field(
         default="noeviction", description="Which keys to evict when memory is full (maxmemory-policy)."
     )
-    clients: Literal["private", "public"] = Field(
+    clients: Annotated[Literal["private", "public"], ALL_HOSTS] = Field(
         default="private", description="Where the applications are: inside the hosts' networks, or outside."
     )
-    sentinels: Annotated[StrictInt, Field(ge=0, le=15)] = Field(
+    sentinels: Annotated[StrictInt, Field(ge=0, le=15), ALL_HOSTS | MEMBERS] = Field(
         default=0,
         json_schema_extra=_without_default,
         description="Number of Sentinels, on different hosts if possible. Default: 3. Ignored in other modes.",
     )
-    sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
+    sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535), ALL_HOSTS] = Field(
         default=26379, description="The port of a host's first Sentinel. Others use the next ports."
     )
-    allow_from: tuple[Annotated[StrictStr, AfterValidator(sections.validate_network)], ...] = Field(
+    allow_from: Annotated[
+        tuple[Annotated[StrictStr, AfterValidator(sections.validate_network)], ...], EACH_HOST
+    ] = Field(
         default=(),
         description="Addresses and ranges that may connect. Default: all that the cloud's security group allows.",
     )
-    auth: Literal["password", "none"] = Field(
+    auth: Annotated[Literal["password", "none"], ALL_HOSTS] = Field(
         default="password",
         description="none: for applications that cannot send a password. Allowed only if the file sets "
         "`clients: private`, and `allow_from` or `endpoint`.",
     )
-    sentinel_auth: Literal["password", "none"] = Field(
+    sentinel_auth: Annotated[Literal["password", "none"], ALL_HOSTS] = Field(
         default="password",
         description="none: Sentinels tell every client where the primary is, without a password.",
     )
-    crash_failover: StrictBool = Field(
+    crash_failover: Annotated[StrictBool, ALL_HOSTS] = Field(
         default=True,
         json_schema_extra=_without_default,
         description="If a primary's process dies, its host asks for a failover at once. Default: true in a cluster, "
         "except if `appendfsync` is `always`, because a restart then loses no write and a failover might.",
     )
-    application: Application = Field(
+    application: Annotated[Application, EACH_HOST] = Field(
         default=Application(),
         json_schema_extra=_without_default,
         description="Commands to allow or deny for the application user.",
     )
-    accounts: Mapping[AccountName, AccountSection] = Field(
+    accounts: Annotated[Mapping[AccountName, AccountSection], EACH_HOST] = Field(
         default={},
         description="Users for single applications, by name, each with its own password and rights.",
     )
-    suppress: tuple[Suppression, ...] = Field(
+    suppress: Annotated[tuple[Suppression, ...], OPERATOR] = Field(
         default=(), description="Findings of redkeep check that you accept."
     )
-    tls: Literal["auto", True, False, "both"] = Field(
+    tls: Annotated[Literal["auto", True, False, "both"], ALL_HOSTS] = Field(
         default="auto",
         description="auto: on if, at the first apply, traffic uses public addresses and the engine supports TLS. "
         "both: clear text and TLS side by side, on the way from false to true.",
@@ -143,41 +148,51 @@ class Spec(SpecModel):
         BeforeValidator(
             sections.validate_failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
         ),
+        ALL_HOSTS,
     ] = Field(
         default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."
     )
-    port: Annotated[StrictInt, Field(ge=1024, le=65535 - BUS_OFFSET)] = Field(
+    port: Annotated[StrictInt, Field(ge=1024, le=65535 - BUS_OFFSET), ALL_HOSTS] = Field(
         default=6379, description="The first port on each host. Additional nodes use the next ports."
     )
-    drills: Literal["refused", "allowed"] = Field(
+    drills: Annotated[Literal["refused", "allowed"], OPERATOR] = Field(
         default="refused", description="allowed: redkeep drill may inject faults into this deployment."
     )
-    accept_risk: Annotated[bool | tuple[RiskName, ...], BeforeValidator(sections.validate_risks)] = Field(
+    accept_risk: Annotated[
+        bool | tuple[RiskName, ...], BeforeValidator(sections.validate_risks), OPERATOR
+    ] = Field(
         default=False,
         description="The risks that apply does not ask about, such as [one-host]. true: all except older-file.",
     )
-    adopted: StrictBool = Field(
+    adopted: Annotated[StrictBool, ALL_HOSTS] = Field(
         default=False,
         description="true: an existing deployment that Redkeep did not create. status and check connect to its addresses. "
         "apply takes it over, and removes this key.",
     )
-    passwords: Passwords = Field(default=Passwords(), description="External sources of passwords.")
-    backup: BackupSpec | None = Field(default=None, description="Where redkeep backup stores the data.")
-    alerts: AlertsSpec | None = Field(
+    passwords: Annotated[Passwords, ALL_HOSTS] = Field(
+        default=Passwords(), description="External sources of passwords."
+    )
+    backup: Annotated[BackupSpec | None, ALL_HOSTS] = Field(
+        default=None, description="Where redkeep backup stores the data."
+    )
+    alerts: Annotated[AlertsSpec | None, OPERATOR] = Field(
         default=None, description="Where redkeep watch sends messages when clients cannot write."
     )
     settings: Annotated[
         Mapping[str, str],
         BeforeValidator(managedsettings.validate, json_schema_input_type=dict[str, str | int]),
+        EACH_HOST,
     ] = Field(
         default={},
         description="Additional server settings, as in redis.conf, except those that Redkeep manages.",
     )
-    endpoint: EndpointSpec | None = Field(
+    endpoint: Annotated[EndpointSpec | None, ALL_HOSTS | MEMBERS] = Field(
         default=None,
         description="One address that survives failovers, at 127.0.0.1 of each application host. Not for a cluster.",
     )
-    hosts: tuple[HostSpec, ...] = Field(description="The machines, or `local` for this machine.")
+    hosts: Annotated[tuple[HostSpec, ...], ALL_HOSTS | MEMBERS] = Field(
+        description="The machines, or `local` for this machine."
+    )
 
     @model_validator(mode="wrap")
     @classmethod

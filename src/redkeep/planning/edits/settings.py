@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.affects import EACH_HOST
+from redkeep.model.deploymentfile.keypaths import affects
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import listed
@@ -45,9 +47,8 @@ def _is_compared(name: str, view: NodeView) -> bool:
 
 def is_editable(name: str) -> bool:
     """Whether a line of the deployment file gives this setting its value. Passwords and addresses do not count."""
-    return key_for_setting(name) in (None, "maxmemory", "eviction", "appendfsync") or name.startswith(
-        "unixsocket"
-    )
+    key = "settings" if name.startswith("unixsocket") else key_for_setting(name)
+    return key is None or EACH_HOST in affects(key)
 
 
 def edited_settings(node: DesiredNode, view: NodeView) -> list[str]:

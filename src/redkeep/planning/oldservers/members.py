@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address, HostFacts, NodeView, Role, Unreachable
-from redkeep.planning.placing.membership import StoredMembership
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.placing.membership import Membership, StoredMembership
 from redkeep.planning.placing.networks import LOOPBACK
 from redkeep.planning.placing.placement import host_of, port_of
 
@@ -76,3 +79,34 @@ def existing_members(spec: Spec, views: Mapping[str, NodeView | Unreachable]) ->
             if entry and (shard := shards.get(entry.primary_id or entry.id)) is not None:
                 nodes[name] = (shard, "primary" if entry.slots else "replica")
     return StoredMembership(nodes) if nodes else None
+
+
+def old_nodes(
+    membership: Membership, layout: Layout, hosts: Mapping[str, HostFacts | Unreachable]
+) -> frozenset[str]:
+    """Returns the nodes not yet taken over.
+
+    Raises ``RefusedError`` if such a node is down, because the server that replaces it would start without data.
+    """
+    old = set()
+    for node in membership.nodes:
+        facts = hosts[node.host]
+        if not isinstance(facts, HostFacts):
+            continue
+        if layout.node(node.port, sentinel=node.kind == "sentinel").own_config in facts.existing_paths:
+            continue
+        if not any(sock.port == node.port for sock in facts.listeners):
+            raise RefusedError(
+                tr(
+                    "no {kind} listens on port {port} of {host}, but the deployment file expects one",
+                    kind=tr(node.kind),
+                    port=node.port,
+                    host=node.host,
+                ),
+                where=node.name,
+                next=tr(
+                    "start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file"
+                ),
+            )
+        old.add(node.name)
+    return frozenset(old)

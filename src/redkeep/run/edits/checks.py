@@ -18,6 +18,7 @@ from redkeep.model.deploymentfile.load import load_with_lines
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.serverdefaults import usual_name
 from redkeep.model.typedtext import NotText, decode
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.limits import Clients, limit_problems
 from redkeep.planning.edits.replay import replay_problems
@@ -25,7 +26,7 @@ from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.hostfiles import acl
 from redkeep.planning.provision import changed_files
 from redkeep.planning.upgrade import awaits_engine
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 from redkeep.wire import replies
 
 #: An exit status of getent.
@@ -33,16 +34,16 @@ _NO_SUCH_GROUP = 2
 _OWN_USERS = (acl.ADMIN, acl.REPLICATION, acl.SENTINEL, acl.GATE, acl.WATCH, acl.ENDPOINT, acl.TESTER)
 
 
-async def require_harmless(deployment: Deployment, state: State) -> None:
+async def require_harmless(deployment: Session, state: State) -> None:
     """Raises ``EngineError`` for what the engine refuses, and else ``RefusedError``. The error names all wrong lines."""
-    desired, observed, trials = state.desired, state.observed, deployment.trials
+    desired, observed = state.desired, state.observed
     invalid, empty_bytes = [problem async for problem in _refused_accounts(deployment, state)], 0
     for node in desired.servers:
         # A trial server must not take the socket of a real one.
         settings = {name: node.settings[name] for name in desired.spec.settings if name != "unixsocket"}
         program = state.installed.get(node.host)
-        if trials and settings and program and _changes(node, state, node.paths.managed):
-            verdict = await trials.judge(node.host, program, settings)
+        if settings and program and _changes(node, state, node.paths.managed):
+            verdict = await deployment.trials.judge(node.host, program, settings)
             empty_bytes = max(empty_bytes, verdict.empty_bytes)
             for name, reason in verdict.refused.items():
                 line = f"{name} {desired.spec.settings[name]}".rstrip()
@@ -100,7 +101,7 @@ def lines_of(file: Path, paths: Iterable[KeyPath]) -> str:
     )
 
 
-async def application_clients(deployment: Deployment, nodes: Iterable[DesiredNode]) -> Clients:
+async def application_clients(deployment: Session, nodes: Iterable[DesiredNode]) -> Clients:
     """Returns the connections of applications. Raises ``WireError``."""
 
     async def of(node: DesiredNode) -> tuple[str, list[dict[str, str]]]:
@@ -127,7 +128,7 @@ def _changes(node: DesiredNode, state: State, path: str) -> bool:
     )
 
 
-async def _refused_accounts(deployment: Deployment, state: State) -> AsyncIterator[Problem]:
+async def _refused_accounts(deployment: Session, state: State) -> AsyncIterator[Problem]:
     """Tries changed accounts once with each program."""
     nodes = {
         state.installed[node.host]: node

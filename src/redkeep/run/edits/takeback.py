@@ -19,6 +19,7 @@ from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Stage
 from redkeep.model.topology import Observed
 from redkeep.planning.cluster import in_creation
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import until_saved
 from redkeep.planning.edits.settings import PERSISTENCE, edited_settings, settings_as_before
@@ -26,9 +27,10 @@ from redkeep.planning.filesettings import path_of
 from redkeep.planning.hostfiles.managedconf import saved_settings, server_file
 from redkeep.planning.upgrade import awaits_engine
 from redkeep.run.context import Context
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.edits.checks import lines_of
 from redkeep.run.edits.harm import GRACE_SECONDS, Harm, client_error, end_of_evictions, lasting_error
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 from redkeep.run.stagehooks import around_stage
 
 #: Seconds for which writes may go on failing while settings are taken back one by one, to find the wrong one.
@@ -36,7 +38,7 @@ _SEARCH_SECONDS = 0.7
 
 
 class TakeBack:
-    def __init__(self, deployment: Deployment, before: State) -> None:
+    def __init__(self, deployment: Session, before: State) -> None:
         self._deployment, self._fleet, self._before = deployment, deployment.fleet, before
         #: node -> the values that it has of the settings that are to change
         self._previous: dict[str, dict[str, str]] = {}
@@ -106,7 +108,7 @@ class TakeBack:
         desired = self._before.desired
         suspects = harm.suspects or await self._find_cause(desired.node(harm.where))
         await asyncio.gather(*(self._set(desired.node(n), list(self._previous[n])) for n in self._previous))
-        state = await self._deployment.observe()
+        state = await current_state(self._deployment, self._before)
         await asyncio.gather(*(self._save(node, state) for node in state.desired.servers))
         left = [
             node

@@ -30,7 +30,8 @@ from redkeep.run.jobs.records import JOB, JobDied, error_from_json
 from redkeep.run.jobs.texts import with_marks
 
 if TYPE_CHECKING:
-    from redkeep.run.deployment import Deployment, State
+    from redkeep.planning.derive import State
+    from redkeep.run.session import Session
 
 #: Seconds between two looks at a running job. Its end is noticed at once.
 _POLL_SECONDS = 0.5
@@ -77,7 +78,7 @@ class Job(Value):
 
     async def start(
         self,
-        deployment: Deployment,
+        deployment: Session,
         state: State,
         function: str,
         request: Any,

@@ -9,12 +9,13 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
 from redkeep.run.jobs.job import Job
 from redkeep.run.jobs.records import RESTORE_JOB
+from redkeep.run.session import Session
 
 
-async def restore_lines(deployment: Deployment, state: State) -> list[str]:
+async def restore_lines(deployment: Session, state: State) -> list[str]:
     """Asks a host only if its facts show that no command has reported the end of its job."""
     layout = deployment.layout
 

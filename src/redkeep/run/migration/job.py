@@ -9,15 +9,16 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.events import Progress
+from redkeep.planning.derive import State
 from redkeep.planning.migration.record import MIGRATE
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.jobs.job import Job
 from redkeep.run.jobs.texts import with_marks
 from redkeep.run.migration.storing import stored_migration
+from redkeep.run.session import Session
 from redkeep.state.unfinished import FIRST_STEP
 
 
-async def first_step_lines(deployment: Deployment, state: State) -> list[str]:
+async def first_step_lines(deployment: Session, state: State) -> list[str]:
     """Returns a line for ``redkeep status``, if the host of the migration's new server has such a job."""
     migration = stored_migration(deployment)
     if not migration or not migration.takes_keys:

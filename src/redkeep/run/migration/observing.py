@@ -14,6 +14,7 @@ from redkeep.model.privateranges import is_loopback
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.observe.visits import visitor_for
+from redkeep.planning.derive import State
 from redkeep.planning.migration.facts import (
     CLOSED_COUNT,
     Facts,
@@ -26,8 +27,8 @@ from redkeep.planning.migration.latewrites import counters_of, late_writes
 from redkeep.planning.migration.record import Migration
 from redkeep.planning.migration.states import state_of
 from redkeep.planning.migration.texts import advice
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.migration.storing import stored_access, stored_migration
+from redkeep.run.session import Session
 from redkeep.wire import replies
 from redkeep.wire.client import Client, Opener, direct
 
@@ -63,7 +64,7 @@ def facts_in(state: State, migration: Migration, old: OldView) -> Facts:
     return facts_of(migration, old, node, state.desired, state.observed, tls=state.tls.on)
 
 
-async def migration_facts(deployment: Deployment, state: State) -> Facts | None:
+async def migration_facts(deployment: Session, state: State) -> Facts | None:
     if not (migration := stored_migration(deployment)):
         return None
     node, hosts = new_server(migration, state.desired, state.observed), deployment.fleet.reachable_hosts
@@ -111,7 +112,7 @@ async def _ask_old(migration: Migration, host: Host) -> OldView:
             return view
 
 
-def no_hosts_error(deployment: Deployment) -> RedkeepError:
+def no_hosts_error(deployment: Session) -> RedkeepError:
     """Says that no host answers, and how a migration goes on without them."""
     error = deployment.fleet.none_reachable_error()
     if migration := stored_migration(deployment):

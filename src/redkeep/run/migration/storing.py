@@ -10,37 +10,37 @@ from tempfile import TemporaryDirectory
 from redkeep.model.formats import MALFORMED
 from redkeep.model.targets import Access
 from redkeep.planning.migration.record import CERTIFICATES, REQUESTS, Migration
-from redkeep.run.deployment import Deployment
+from redkeep.run.session import Session
 
 _CACHE = "migration.json"
 
 
-async def store_migration(deployment: Deployment, migration: Migration) -> None:
+async def store_migration(deployment: Session, migration: Migration) -> None:
     requests = migration.as_requests()
-    if deployment.guards:  # --abandon also works without a deployment, and then does not use the door
+    if deployment.may_change:  # --abandon also works without a deployment, and then does not use the door
         await deployment.unfinished.put_all(requests)
     with contextlib.suppress(OSError):
         deployment.local_state.write(_CACHE, json.dumps(requests).encode())
 
 
-def stored_migration(deployment: Deployment) -> Migration | None:
+def stored_migration(deployment: Session) -> Migration | None:
     if not deployment.fleet.reachable_hosts:
         return cached_migration(deployment)
     stored = Migration.read(deployment.unfinished.requests)
     return stored and stored.after(cached_migration(deployment))
 
 
-def cached_migration(deployment: Deployment) -> Migration | None:
+def cached_migration(deployment: Session) -> Migration | None:
     with contextlib.suppress(OSError, *MALFORMED):
         return Migration.read(json.loads(deployment.local_state.read(_CACHE) or b"{}"))
     return None
 
 
-def delete_cache(deployment: Deployment) -> None:
+def delete_cache(deployment: Session) -> None:
     (deployment.local_state.folder / _CACHE).unlink(missing_ok=True)
 
 
-async def forget_migration(deployment: Deployment) -> None:
+async def forget_migration(deployment: Session) -> None:
     delete_cache(deployment)
     await deployment.unfinished.put_all(dict.fromkeys(REQUESTS))
 

@@ -10,9 +10,10 @@ import contextlib
 from collections.abc import AsyncIterator, Iterable
 
 from redkeep.errors import WireError
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import replicas_of
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
 from redkeep.wire.replies import flat_map
 
 _SETTING = "cluster-allow-replica-migration"
@@ -20,7 +21,7 @@ _SETTING = "cluster-allow-replica-migration"
 
 @contextlib.asynccontextmanager
 async def keep_empty_shards(
-    deployment: Deployment, state: State, primaries: Iterable[str]
+    deployment: Session, state: State, primaries: Iterable[str]
 ) -> AsyncIterator[None]:
     """Turns ``_SETTING`` off on these primaries and their replicas while the ``with`` block runs.
 

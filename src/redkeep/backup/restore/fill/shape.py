@@ -10,9 +10,10 @@ from redkeep.backup.restore.fill.sources import memory_of
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.keys.primaries import Primaries
 from redkeep.model.engine import Capability
+from redkeep.planning.derive import State
 from redkeep.planning.restore import REQUEST_KEY
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.health import pending_steps
+from redkeep.run.session import Session
 
 #: A restart takes some seconds. In that time, a backup with fewer keys and less memory is copied and compared.
 _MIN_KEYS, _MIN_BYTES = 100_000, 100_000_000
@@ -23,7 +24,7 @@ _FULL = 0.75
 
 
 def loading_primaries(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     target: Primaries,
     plan: RestorePlan,
@@ -41,7 +42,7 @@ def loading_primaries(
     return owners_of(memory, target)
 
 
-def _may_restart(deployment: Deployment, state: State, target: Primaries) -> bool:
+def _may_restart(deployment: Session, state: State, target: Primaries) -> bool:
     """Whether each primary would come back as it is, through the gate of this version, and keep its file."""
     spec, views = deployment.spec, state.observed.views
     interrupted = deployment.unfinished.requests.get(REQUEST_KEY)
@@ -49,7 +50,7 @@ def _may_restart(deployment: Deployment, state: State, target: Primaries) -> boo
         bool(spec.rdb or spec.aof)
         and target.supports(Capability.MULTIPART_AOF)
         and deployment.unfinished.requests.keys() <= {"switchover", REQUEST_KEY}
-        and deployment.unfinished.was_applied(spec)
+        and not deployment.edit.waits
         # A server that is away finds the same replication history when it returns.
         and all(node.name in views for node in state.desired.all_nodes)
         and all(view.link_up for view in views.values() if view.role == "replica")

@@ -31,14 +31,16 @@ from redkeep.keys.tempserver import binary_at
 from redkeep.model.behind import Missed
 from redkeep.model.events import Approval, Approve, Emit
 from redkeep.model.slots import pattern_slot
+from redkeep.planning.derive import State
 from redkeep.planning.restore import REQUEST_KEY
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 
 
 async def restore_here(
-    origin: Deployment,
+    origin: Session,
     state: State,
-    deployment: Deployment,
+    deployment: Session,
     target: Primaries | None,
     plan: RestorePlan,
     approve: Approve,
@@ -73,7 +75,7 @@ async def restore_here(
 class RecordsOverSsh:
     """The ``Records`` of the steps."""
 
-    deployment: Deployment
+    deployment: Session
     state: State
 
     async def put_request(self, request: dict[str, Any] | None) -> None:
@@ -107,7 +109,9 @@ class _ThisComputer(RecordsOverSsh):
         return await self.ask(approval)
 
     async def back_up(self) -> Backup:
-        return await take_while_locked(self.deployment, await self.deployment.observe(), "restore", self.emit)
+        return await take_while_locked(
+            self.deployment, await current_state(self.deployment), "restore", self.emit
+        )
 
     async def save_to_file(self) -> SavedFile:
         return await save_to_file(self.deployment, self.target, self.plan.options, self.emit)

@@ -30,10 +30,11 @@ from redkeep.model.privateranges import is_loopback, is_public
 from redkeep.model.slots import pattern_slot
 from redkeep.model.values import Value
 from redkeep.planning.budget import copies_on_disk
+from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import GUEST
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB, HostUnfit, JobDied
+from redkeep.run.session import Session
 from redkeep.run.waiting import wait_or_fail
 from redkeep.tasks import raise_first_error
 
@@ -48,7 +49,7 @@ _SPARE_DISK = 64 << 20
 class Side(Value):
     """The deployment whose hosts read the store, or the one that gets the keys."""
 
-    deployment: Deployment
+    deployment: Session
     state: State
 
 

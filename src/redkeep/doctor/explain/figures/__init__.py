@@ -115,10 +115,11 @@ async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: A
 
 
 async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> DeploymentShape | None:
+    from redkeep.run.observing import current_state
     from redkeep.run.opening import open_deployment
 
     async with open_deployment(spec, file, save_state=False, as_running=True, approve=approve) as deployment:
-        state = await deployment.observe()
+        state = await current_state(deployment)
         views, no_view = state.observed.nodes, Unreachable("not asked")
         nodes = [
             Node(n.name, n.announced, n.host, views.get(n.name, no_view)) for n in state.desired.all_nodes

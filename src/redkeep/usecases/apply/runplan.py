@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
@@ -12,32 +13,33 @@ from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Unreachable
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
+from redkeep.planning.derive import State
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
 from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
 from redkeep.run.converge import Round, StepResult, converge
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.edits.checks import require_harmless
 from redkeep.run.edits.harm import Harm
 from redkeep.run.edits.takeback import TakeBack
-from redkeep.run.edits.trial import Trials
 from redkeep.run.loadfailures import load_failures, require_loadable
-from redkeep.run.preconditions import require_majority
+from redkeep.run.observing import current_state
+from redkeep.run.preconditions import require_all_hosts, require_majority
+from redkeep.run.session import Session
 from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.replication import wait_for_take_back
 from redkeep.run.verify import Check, verify
+from redkeep.usecases.apply.engine import mixed_versions_risk
+from redkeep.usecases.apply.hungnodes import hung_nodes
+from redkeep.usecases.apply.networkpaths import new_address_findings
+from redkeep.usecases.apply.preflight import raise_for_errors, require_open_paths
+from redkeep.usecases.apply.risks import confirm_risk
+from redkeep.usecases.apply.withouthosts import missed_now, still_behind
 from redkeep.usecases.endpoint import (
     forget_old_server,
     require_proxies_for,
 )
-from redkeep.usecases.engine import mixed_versions_risk
-from redkeep.usecases.hungnodes import hung_nodes
-from redkeep.usecases.networkpaths import new_address_findings
-from redkeep.usecases.preflight import raise_for_errors, require_open_paths
-from redkeep.usecases.risks import confirm_risk
-from redkeep.usecases.withouthosts import missed_now, still_behind
 
 #: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
 _READY_SECONDS = 90.0
@@ -84,7 +86,8 @@ _ROTATION_PAUSED = tr("old and new passwords and certificates both work; run the
 
 
 async def run_plan(
-    deployment: Deployment,
+    deployment: Session,
+    state: State,
     approve: Approve,
     emit: Emit,
     *,
@@ -92,7 +95,7 @@ async def run_plan(
     restarts: Mapping[str, str] | None = None,
     unchecked: Collection[str] = (),
 ) -> tuple[list[StepResult], State, list[Check]]:
-    """Takes the lock, runs the plan, and continues any rotation of passwords or the CA.
+    """Takes the lock, runs the plan for the request of ``state``, and continues any rotation of passwords or the CA.
 
     A rotation moves to its next phase only when all checks pass. ``restarts`` maps each node that the user wants
     to restart to its current run ID. This mapping is stored on the hosts until the restarts are done.
@@ -100,18 +103,20 @@ async def run_plan(
 
     Returns the finished steps, the last observed state, and the results of the last checks.
     """
-    deployment.save_secrets()
-    deployment.trials = deployment.trials or Trials(deployment.fleet)
+    deployment.keyring.save()
+    state = replace(state, request=replace(state.request, tries_settings=True))
     done: list[StepResult] = []
     async with deployment.locked(command):
         await deployment.require_unchanged_secrets()
         if command == "apply":
-            await deployment.unfinished.record_applied(deployment.spec, missed_now(deployment))
+            await deployment.unfinished.record_applied(deployment.spec, missed_now(deployment, state))
         if restarts:
             await deployment.unfinished.put("restart", restarts)
         extra_rounds, unchecked_servers = 0, set(unchecked)
         while True:
-            state, plan, checks = await _converge(deployment, approve, emit, done, command, unchecked_servers)
+            state, plan, checks = await _converge(
+                deployment, state, approve, emit, done, command, unchecked_servers
+            )
             if plan and extra_rounds < _MAX_EXTRA_ROUNDS:
                 extra_rounds += 1
                 continue
@@ -119,19 +124,19 @@ async def run_plan(
                 if deployment.rotating:
                     emit(Note(_ROTATION_PAUSED))
                 break
-            if not deployment.advance_rotation():
+            if not deployment.keyring.advance_rotation():
                 break
-        if deployment.to_restart and not deployment.left_out:  # reboots wait for all hosts
+        if state.request.to_restart and not state.request.left_out:  # reboots wait for all hosts
             await deployment.unfinished.put("restart", None)
         if all(c.ok for c in checks):
-            await deployment.unfinished.put_behind(still_behind(deployment))
+            await deployment.unfinished.put_behind(still_behind(deployment, state))
         await forget_old_server(deployment)
         await deployment.unfinished.put("apply", None)
     return done, state, checks
 
 
 async def wait_for_checks(
-    deployment: Deployment, state: State, emit: Emit, edit: TakeBack | None = None
+    deployment: Session, state: State, emit: Emit, edit: TakeBack | None = None
 ) -> tuple[State, Plan, list[Check]]:
     """Waits up to ``_READY_SECONDS`` seconds for all checks to pass.
 
@@ -166,14 +171,14 @@ async def wait_for_checks(
                     )
                 )
             )
-        state = await deployment.observe()
+        state = await current_state(deployment, state)
         if edit and not ready:
             await edit.require_no_late_harm(state.observed)
         hosts = state.observed.hosts.items()
         if any(
             isinstance(facts, Unreachable)
             for name, facts in hosts
-            if name not in deployment.lost_hosts | deployment.left_out
+            if name not in state.request.lost | state.request.left_out
         ):
             continue  # cannot plan while a host is unreachable
         if plan := whole_plan(state.desired, state.observed):
@@ -195,7 +200,8 @@ def silent_servers(state: State) -> set[str]:
 
 
 async def _converge(
-    deployment: Deployment,
+    deployment: Session,
+    state: State,
     approve: Approve,
     emit: Emit,
     done: list[StepResult],
@@ -207,7 +213,6 @@ async def _converge(
     The caller holds the lock. The work begins with a new observation, because another operator might have changed
     something before the caller got the lock.
     """
-    state: State
     move_state = MoveState(folder=deployment.local_state.folder)
     accepted_risks: set[str] = set()
     role_back: PrimaryChange | None = None
@@ -218,10 +223,13 @@ async def _converge(
         nonlocal state, role_back, edit
         # Outside a Cluster, the plan compares the new roles with those in the files on the hosts.
         roles_changed = last_stage == "replicate" and deployment.spec.mode != "cluster"
-        state = await deployment.observe(
-            hosts=roles_changed or last_stage in _HOST_STAGES, engine=last_stage == "engine"
+        state = await current_state(
+            deployment,
+            state,
+            hosts=roles_changed or last_stage in _HOST_STAGES,
+            engine=last_stage == "engine",
         )
-        deployment.require_all_hosts(state)
+        require_all_hosts(deployment, state)
         edit = edit or TakeBack(deployment, state)
         if not last_stage:  # another command might have started during the confirmation prompt
             require_majority(deployment, state)

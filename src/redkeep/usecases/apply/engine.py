@@ -11,42 +11,45 @@ from dataclasses import replace
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.install import choice, condaforge, rclone
-from redkeep.install.choice import Option, Situation
+from redkeep.install.choice import Situation
 from redkeep.install.installation import is_requested, other_sources_hint
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import EngineRequest
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
+from redkeep.planning.derive import State
+from redkeep.planning.engineoption import Option
 from redkeep.planning.enginerecord import EngineRecord, completed
 from redkeep.planning.placing.unsafesettings import one_way_failover_risk, vulnerability_risk
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 
 #: The path of a server that Redkeep installed: its folder, flavor, version, and a digest or "official".
 _OWN_SERVER = re.compile(r"/engines/((redis|valkey)-(\d+\.\d+\.\d+)-(\w+))/bin/[\w-]+$")
 _KEPT = tr("unchanged since the last apply")
 
 
-async def settle_engine(deployment: Deployment, state: State) -> State:
-    """Sets ``deployment.engine_option``, and observes again if that changes what the plan assumes."""
-    situation, assumed = (
-        _situation(deployment, state),
-        (deployment.engine_request, deployment.expected_engine),
-    )
+async def settle_engine(deployment: Session, state: State) -> State:
+    """Adds the engine to the request, and observes again if that changes what the plan assumes."""
     exists = any(facts.started_folders for facts in state.observed.facts.values())
-    recorded = deployment.engine_record
-    option = await _option(deployment, state, situation, exists=exists)
-    deployment.engine_option = option
+    option = await _option(deployment, state, _situation(deployment, state), exists=exists)
+    record = recorded = state.outline.engine_record
     # An existing deployment without a record needs none while the file's defaults describe it.
     if recorded or not exists or option.request != deployment.wanted_engine:
-        deployment.engine_record = EngineRecord.of(option.request)
-    expected = deployment.expected_engine if state.installed else option.engine or assumed[1]
-    if (option.request, expected) == assumed and deployment.engine_record == recorded:
-        return state
-    return await deployment.observe()
+        record = EngineRecord.of(option.request)
+    request = replace(state.request, engine=option, engine_record=record)
+    expected = state.expected_engine if state.installed else option.engine or state.expected_engine
+    if (option.request, expected, record) == (
+        state.observation.engine_request,
+        state.expected_engine,
+        recorded,
+    ):
+        return replace(state, request=request)
+    return await current_state(deployment, state, request=request)
 
 
-def _situation(deployment: Deployment, state: State) -> Situation:
+def _situation(deployment: Session, state: State) -> Situation:
     facts, observed = state.observed.facts, state.observed
     return Situation(
         {name: (deployment.fleet.hosts[name], facts[name]) for name in facts if state.desired.on(name)},
@@ -56,9 +59,9 @@ def _situation(deployment: Deployment, state: State) -> Situation:
     )
 
 
-async def _option(deployment: Deployment, state: State, situation: Situation, *, exists: bool) -> Option:
+async def _option(deployment: Session, state: State, situation: Situation, *, exists: bool) -> Option:
     wanted, given = deployment.wanted_engine, deployment.spec.engine.model_fields_set
-    record = (deployment.engine_record or _record_from_servers(state, wanted)) if exists else None
+    record = (state.outline.engine_record or _record_from_servers(state, wanted)) if exists else None
     current = completed(wanted, given, record)
     flavor = wanted.flavor if "flavor" in given else current.flavor if exists else None
     if "source" in given:
@@ -101,12 +104,12 @@ def _still_fits(kept: Option, wanted: EngineRequest) -> bool:
 
 
 async def _examined(
-    deployment: Deployment, state: State, situation: Situation, request: EngineRequest, why: str
+    deployment: Session, state: State, situation: Situation, request: EngineRequest, why: str
 ) -> Option:
     """Examines a request that the file or the record dictates. If packages are the obstacle, names a way out."""
     known = {name: server.engine for name, server in state.installed.items()}
     option = await choice.examine(
-        situation, request, state.installed if request == deployment.engine_request else None
+        situation, request, state.installed if request == state.observation.engine_request else None
     )
     # accept_risk is needed for few hosts, so it must not also accept a package that the user never chose.
     unchosen = why == _KEPT and request.source == "package" and known and not one_way_failover_risk(known)
@@ -154,32 +157,32 @@ def _record_from_servers(state: State, wanted: EngineRequest) -> EngineRecord | 
     return records.pop() if len(records) == 1 else None
 
 
-def with_chosen_engine(deployment: Deployment) -> Spec:
+def with_chosen_engine(deployment: Session, state: State) -> Spec:
     """Returns the deployment file as if it named the engine that is used."""
-    spec, keys = deployment.spec, deployment.engine_request.as_dict("flavor", "source", "version")
+    spec, keys = deployment.spec, state.observation.engine_request.as_dict("flavor", "source", "version")
     return spec.model_copy(update={"engine": spec.engine.model_copy(update=keys)})
 
 
-def flaw_risk(deployment: Deployment, state: State) -> RefusedError | None:
+def flaw_risk(deployment: Session, state: State) -> RefusedError | None:
     return vulnerability_risk(
-        with_chosen_engine(deployment), deployment.expected_engine, tls=state.tls.on or bool(state.tls.goal)
+        with_chosen_engine(deployment, state), state.expected_engine, tls=state.tls.on or bool(state.tls.goal)
     )
 
 
-def mixed_versions_risk(deployment: Deployment, state: State) -> RefusedError | None:
+def mixed_versions_risk(deployment: Session, state: State) -> RefusedError | None:
     """Compares the engines that the servers' hosts have or will get."""
-    expected = deployment.engine_option.engines if deployment.engine_option else {}
+    expected = state.request.engine.engines if state.request.engine else {}
     engines = {**expected, **{host: server.engine for host, server in state.installed.items()}}
     server_hosts = {node.host for node in state.desired.servers}
     return one_way_failover_risk({host: e for host, e in engines.items() if host in server_hosts})
 
 
-async def engine_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def engine_findings(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """Returns why the plan's programs cannot be installed, and the known flaws of a new engine."""
-    option, findings = deployment.engine_option, []
+    option, findings = state.request.engine, []
     if option is None or not plan:
         return []
-    request, engine = option.request, deployment.expected_engine
+    request, engine = option.request, state.expected_engine
     if (
         request.source in ("bundled", "tarball")
         and not request.is_official
@@ -226,7 +229,7 @@ def flaw_findings(option: Option) -> list[Finding]:
     return list(findings.values())
 
 
-async def _rclone_findings(deployment: Deployment, state: State) -> list[Finding]:
+async def _rclone_findings(deployment: Session, state: State) -> list[Finding]:
     """Only warnings, because the servers run without backups."""
 
     async def check(name: str) -> Finding | None:

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RefusedError
-from redkeep.install.choice import Option
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
-from redkeep.model.deploymentfile.keyvalues import KeyChange
+from redkeep.model.deploymentfile.edit import KeyChange
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import Finding
@@ -30,10 +29,12 @@ from redkeep.planning.applicationchanges import (
 )
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.datadisk import check_data_disks
+from redkeep.planning.derive import State
 from redkeep.planning.edits.limits import limit_notes
 from redkeep.planning.edits.replay import replay_note
 from redkeep.planning.edits.settings import foreign_setting_notes
 from redkeep.planning.endpoint import check_proxies, proxy_notes
+from redkeep.planning.engineoption import Option
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.growth.tls import tls_notes
 from redkeep.planning.growth.tocluster import is_converting, one_shard_note
@@ -53,30 +54,31 @@ from redkeep.planning.placing.survival import Survival, failure_outcomes, placem
 from redkeep.planning.placing.unsafesettings import check_firewall, check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
+from redkeep.planning.request import Request
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.takeover import check_takeover, user_notes
 from redkeep.planning.upgrade import one_way_note, suggested_restarts
-from redkeep.run.deployment import Deployment, State
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
-from redkeep.run.edits.trial import Trials
 from redkeep.run.migration.observing import facts_in
 from redkeep.run.migration.storing import stored_migration
+from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.removedhosts import contact_removed
+from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import require_same_backup_key
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.secrets.secretsfile import CA
 from redkeep.state.unfinished import restarts_left, restore_status, unfinished_lines
+from redkeep.usecases.apply.engine import settle_engine
+from redkeep.usecases.apply.olderfile import older_file_risk
+from redkeep.usecases.apply.preflight import run_preflight
+from redkeep.usecases.apply.risks import risk_findings
+from redkeep.usecases.apply.withouthosts import leave_out_missing, left_out_notes
 from redkeep.usecases.endpoint import front_lines, require_proxies_for
-from redkeep.usecases.engine import settle_engine
 from redkeep.usecases.growth import clients_to_move, cluster_warnings
 from redkeep.usecases.loadedscripts import script_notes
-from redkeep.usecases.olderfile import file_changes, is_edited, older_file_risk
-from redkeep.usecases.preflight import run_preflight
-from redkeep.usecases.risks import risk_findings
-from redkeep.usecases.withouthosts import leave_out_missing, left_out_notes
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -160,6 +162,9 @@ class PlanReport(Value):
         }
 
 
+ShowPlan = Callable[[PlanReport], None]
+
+
 async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = None) -> PlanReport:
     """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step."""
     async with (
@@ -170,14 +175,15 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
     ):
         if spec.backup:
             require_same_backup_key(deployment.secrets_file)
-        state = await observe_with_restarts(deployment)
+        state = await observe_for_plan(deployment, Request(takes_over=adopt is not None))
+        clients = await client_warnings(deployment, state)
         state = leave_out_missing(deployment, state)
         await check_applicable(deployment, state)
-        if risk := placement_risk(spec, deployment.placement):
+        if risk := placement_risk(spec, state.placement):
             raise risk
         check_passwordless(spec, state.addresses)
         check_firewall(state.desired, state.observed.hosts, state.addresses)
-        report = plan_report(deployment, state, tuple(await removed.with_old_servers(state)))
+        report = plan_report(deployment, state, clients, tuple(await removed.with_old_servers(state)))
         report = await with_script_notes(deployment, state, report)
         require_proxies_for(deployment, state, report.plan)
         problems = [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
@@ -185,35 +191,41 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
         return replace(report, problems=tuple(problems))
 
 
-async def observe_with_restarts(deployment: Deployment) -> State:
-    """Observes the deployment, and adds the remaining nodes of an interrupted restart to the desired state."""
-    deployment.trials = Trials(deployment.fleet)
-    state = await settle_engine(deployment, await deployment.observe())
+async def observe_for_plan(deployment: Session, request: Request) -> State:
+    """Observes the deployment, and adds to the request: the engine, and the rest of an interrupted restart."""
+    state = await current_state(deployment, request=replace(request, tries_settings=True))
+    state = await settle_engine(deployment, state)
     if remaining := restarts_left(deployment.unfinished, state.observed):
-        deployment.to_restart = remaining
-        state = await deployment.observe()
-    if is_edited(deployment, "allow_from", "settings.unixsocket") and not state.observed.adopted:
-        servers = (node for node, _ in state.desired.answering_servers(state.observed))
-        clients = await application_clients(deployment, servers)
-        deployment.locked_out = tuple(
-            dict.fromkeys(locked_out_clients(state.desired, state.observed, clients))
-        )
-    deployment.locked_out += tuple(await cluster_warnings(deployment, state))
-    if state.tls.goal != "both":
-        deployment.locked_out += tuple(await clients_to_move(deployment, state))
+        state = await current_state(deployment, state, request=replace(state.request, to_restart=remaining))
     return state
 
 
-def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[str] = ()) -> PlanReport:
+async def client_warnings(deployment: Session, state: State) -> tuple[str, ...]:
+    """Names the connected applications that the edited file locks out. Raises the error of ``cluster_warnings``."""
+    warnings: list[str] = []
+    if deployment.edit.touches("allow_from", "settings.unixsocket") and not state.observed.adopted:
+        servers = (node for node, _ in state.desired.answering_servers(state.observed))
+        clients = await application_clients(deployment, servers)
+        warnings += dict.fromkeys(locked_out_clients(state.desired, state.observed, clients))
+    warnings += await cluster_warnings(deployment, state)
+    if state.tls.goal != "both":
+        warnings += await clients_to_move(deployment, state)
+    return tuple(warnings)
+
+
+def plan_report(
+    deployment: Session, state: State, clients: Sequence[str] = (), removed_hosts: Sequence[str] = ()
+) -> PlanReport:
     """Computes the plan and its explanations.
 
-    ``removed_hosts`` are hosts that are no longer in the deployment file, but still have their old servers.
+    ``clients`` is the result of ``client_warnings``. ``removed_hosts`` are hosts that are no longer in the deployment
+    file, but still have their old servers.
     """
     spec, desired, observed = deployment.spec, state.desired, state.observed
     steps = whole_plan(desired, observed)
     # After ``redkeep release`` the hosts have no record of the deployment, so also look for running servers.
     existing = stored_membership(observed.hosts) is not None or bool(observed.views)
-    hosts_with_old_servers = (*deployment.returned_hosts, *removed_hosts)
+    hosts_with_old_servers = (*state.outline.returned_hosts, *removed_hosts)
     # A takeover of existing servers stores its last step as an unfinished switchover, but nothing was interrupted.
     switchovers = () if observed.adopted else deployment.unfinished.switchover
     scheduled = spec.backup and spec.backup.every
@@ -223,8 +235,8 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
     return PlanReport(
         spec=spec,
         plan=steps,
-        survives=failure_outcomes(with_network_zones(spec, observed.hosts), deployment.placement, roles),
-        firewall_rules=security_group_rules(desired.spec, deployment.placement, state.addresses),
+        survives=failure_outcomes(with_network_zones(spec, observed.hosts), state.placement, roles),
+        firewall_rules=security_group_rules(desired.spec, state.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if (state.tls.goal if state.tls.stage else state.tls.on) else 'off'}: {state.tls.why}",
         clear_text=state.tls.clear_text,
@@ -237,7 +249,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
             # These hints would take a host that was not contacted for one that is down.
             *(
                 ()
-                if deployment.unconfirmed_hosts - deployment.lost_hosts
+                if deployment.fleet.unconfirmed - state.request.lost
                 else primary_hints(desired, observed, switchovers)
             ),
             *filter(None, [restore]),
@@ -246,21 +258,21 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
             *filter(None, [backup_setup_problem(desired, observed) if scheduled and not steps else ""]),
             *suggested_restarts(desired, observed),
         ),
-        applications=application_impact(deployment, state, steps),
+        applications=_application_impact(deployment, state, steps, clients),
         hosts_with_old_servers=hosts_with_old_servers,
-        engine=deployment.engine_option,
-        accounts=account_lines(spec, deployment.expected_engine),
-        changes=file_changes(deployment),
+        engine=state.request.engine,
+        accounts=account_lines(spec, state.expected_engine),
+        changes=deployment.edit.changes,
         rotating=deployment.rotating,
         restoring=bool(restore),
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
-        shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),
-        sentinels=() if existing else tuple(n.name for n in deployment.placement.sentinels),
+        shards=() if existing else tuple(tuple(n.name for n in s) for s in state.placement.shards),
+        sentinels=() if existing else tuple(n.name for n in state.placement.sentinels),
     )
 
 
-async def with_script_notes(deployment: Deployment, state: State, report: PlanReport) -> PlanReport:
+async def with_script_notes(deployment: Session, state: State, report: PlanReport) -> PlanReport:
     nodes = {step.node for step in report.plan if step.stage in ("switchover", "restart", "convert")}
     rebooted = {step.host for step in report.plan if step.action == "reboot"}
     nodes |= {node.name for node in state.desired.servers if node.host in rebooted}
@@ -268,7 +280,7 @@ async def with_script_notes(deployment: Deployment, state: State, report: PlanRe
 
 
 def _notes(
-    deployment: Deployment,
+    deployment: Session,
     state: State,
     steps: Plan,
     hosts_with_old_servers: Sequence[str],
@@ -276,9 +288,9 @@ def _notes(
     existing: bool,
 ) -> Iterator[str | None]:
     """Yields the notes that are printed below a plan. The caller drops empty notes and ``None``."""
-    spec, engine, observed = deployment.spec, deployment.expected_engine, state.observed
-    yield from left_out_notes(deployment)
-    yield limit_note(spec, deployment.placement, observed)
+    spec, engine, observed = deployment.spec, state.expected_engine, state.observed
+    yield from left_out_notes(deployment, state)
+    yield limit_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():
         kernel = facts.kernel  # in a container, the kernel's settings are read-only
         if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
@@ -298,7 +310,7 @@ def _notes(
         yield from firewall_notes(state.desired, observed)
     yield from deployment.local_state.notes
     yield from user_notes(state.desired, observed)
-    unconfirmed = deployment.unconfirmed_hosts - deployment.confirmed_removals
+    unconfirmed = deployment.fleet.unconfirmed - state.request.removed
     for host in sorted(unconfirmed):
         yield tr(
             "{host} got its servers from another computer, and was not contacted: this file might be an older "
@@ -346,7 +358,7 @@ def _notes(
                 day=old.not_valid_after_utc,
             )
             break
-    yield shared_host_note(spec, deployment.placement, _roles_after_plan(state, steps) or None)
+    yield shared_host_note(spec, state.placement, _roles_after_plan(state, steps) or None)
     yield lost_seeds_note(state.desired, observed)
     yield one_address_note(state.desired, observed)
     yield from tls_notes(state.desired)
@@ -355,12 +367,12 @@ def _notes(
         yield tr("after these steps, apply connects the new shards, and moves hash slots to them")
     yield one_way_note(state.desired, observed)
     yield new_seeds_note(state.desired, observed)
-    yield unused_hosts(with_network_zones(spec, observed.hosts), deployment.placement)
+    yield unused_hosts(with_network_zones(spec, observed.hosts), state.placement)
     if risk := eviction_risk(memory_overflows(state.desired, observed)):
         yield risk.what
     yield from limit_notes(state.desired, steps)
     yield from foreign_setting_notes(state.desired, observed)
-    yield from deployment.trials.failures.values() if deployment.trials else ()
+    yield from deployment.trials.failures.values()
     if spec.settings and not state.installed:
         yield tr(
             "apply tries the lines under `settings` once the engine is installed, before it changes a server"
@@ -372,15 +384,15 @@ def _notes(
         yield publishing_note(engine)
 
 
-def application_impact(deployment: Deployment, state: State, plan: Plan) -> tuple[str, ...]:
+def _application_impact(
+    deployment: Session, state: State, plan: Plan, clients: Sequence[str]
+) -> tuple[str, ...]:
     """Returns the changes that applications must adapt to. Omits those of a password or CA rotation that has begun."""
     rotating = deployment.secrets_file.phases
     behind = hosts_behind(deployment.unfinished.requests)
-    if behind and deployment.unfinished.was_applied(deployment.spec):  # confirmed when the other hosts got it
+    if behind and not deployment.edit.waits:  # confirmed when the other hosts got it
         plan = Plan.of(step for step in plan if step.host not in behind or step.action != "set-users")
-    lines = (
-        application_changes(state.desired, state.observed, plan, rotating=rotating) + deployment.locked_out
-    )
+    lines = (*application_changes(state.desired, state.observed, plan, rotating=rotating), *clients)
     ca_pairs = _ca_pairs(state)
     if CA in rotating or not ca_pairs or any(a.public_key() == b.public_key() for a, b in ca_pairs):
         # If any host already has the desired CA, then applications have it too. The other hosts differ only because they
@@ -392,7 +404,7 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     )
 
 
-async def check_applicable(deployment: Deployment, state: State) -> None:
+async def check_applicable(deployment: Session, state: State) -> None:
     """Raises ``RefusedError`` or ``SpecError`` if the deployment file cannot be applied to what runs now."""
     check_hosts(state)
     check_takeover(state.desired, state.observed)
@@ -405,12 +417,14 @@ async def check_applicable(deployment: Deployment, state: State) -> None:
         await _check_edit(deployment, state)
     except RefusedError as error:
         # The advice of that error is to edit the file, which would make an outdated copy look new.
-        if "older-file" not in deployment.spec.accepted_risks and (older := older_file_risk(deployment)):
+        if "older-file" not in deployment.spec.accepted_risks and (
+            older := older_file_risk(deployment, state)
+        ):
             raise older from error
         raise
 
 
-async def _check_edit(deployment: Deployment, state: State) -> None:
+async def _check_edit(deployment: Session, state: State) -> None:
     await require_harmless(deployment, state)
     if overflows := memory_overflows(state.desired, state.observed):
         spec = deployment.spec

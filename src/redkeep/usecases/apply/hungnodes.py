@@ -8,9 +8,11 @@ from redkeep.messages import tr
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Unreachable
+from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.converge import Round, StepResult, converge
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.observing import current_state
+from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.wire.client import NO_ANSWER
 
@@ -27,7 +29,7 @@ def hung_nodes(state: State) -> list[DesiredNode]:
 
 
 async def restart_hung(
-    deployment: Deployment, names: Collection[str], approve: Approve, emit: Emit
+    deployment: Session, state: State, names: Collection[str], approve: Approve, emit: Emit
 ) -> list[StepResult]:
     """Restarts those of these nodes that still hang. Such a node cannot hand over its role first."""
     done: list[StepResult] = []
@@ -40,7 +42,7 @@ async def restart_hung(
     await confirm(approve, approval, next=tr("run the command again"))
 
     async def replan(after: str) -> Round[Context]:
-        now = await deployment.observe()  # a node that answers again gets an ordinary restart
+        now = await current_state(deployment, state)  # a node that answers again gets an ordinary restart
         nodes = [] if after else [node for node in hung_nodes(now) if node.name in names]
         steps = [node.step("start", "start-anew", NO_ANSWER) for node in nodes]
         return Round(Plan.of(steps), Context(deployment.fleet, now.desired, now.observed, approve, emit))

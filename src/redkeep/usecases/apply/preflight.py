@@ -15,15 +15,15 @@ from redkeep.model.advice import Run
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.planning.datadisk import data_disk_findings
+from redkeep.planning.derive import State
 from redkeep.planning.hostfirewall import ban_findings
 from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.provision import is_started
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.session import Session
+from redkeep.usecases.apply.engine import engine_findings, with_chosen_engine
+from redkeep.usecases.apply.neededtools import tool_findings
+from redkeep.usecases.apply.networkpaths import new_address_findings, probe_paths
 from redkeep.usecases.endpoint import proxy_findings
-from redkeep.usecases.engine import engine_findings, with_chosen_engine
-from redkeep.usecases.neededtools import tool_findings
-from redkeep.usecases.networkpaths import new_address_findings, probe_paths
-from redkeep.usecases.olderfile import is_edited
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})
@@ -35,7 +35,7 @@ _LOCAL_FILE_SYSTEMS = ("ext2/ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpf
 _MAX_OTHER_ERRORS = 5
 
 
-async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def run_preflight(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """Returns the problems that affect the plan. Missing programs come first, because they can cause the others."""
     tools, others, store, proxies = await asyncio.gather(
         tool_findings(deployment, state, plan),
@@ -46,7 +46,7 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     return [*tools, *others, *store, *proxies]
 
 
-async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]:
+async def _unshared_store(deployment: Session, state: State) -> list[Finding]:
     """Finds hosts that do not see the same ``backup.to``, without writing there. A repair only gets a warning."""
     backup = deployment.spec.backup
     names = sorted({node.host for node in state.desired.servers} & state.observed.facts.keys())
@@ -75,7 +75,7 @@ async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]
         )
     else:
         return []
-    is_wrong_edit = is_edited(deployment, "backup.to", "hosts.", "replicas") and not deployment.lost_hosts
+    is_wrong_edit = deployment.edit.touches("backup.to", "hosts.", "replicas") and not state.request.lost
     return [
         Finding(
             rule="preflight-backup-directory",
@@ -88,7 +88,7 @@ async def _unshared_store(deployment: Deployment, state: State) -> list[Finding]
     ]
 
 
-async def _host_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def _host_findings(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """If the plan starts no new process, checks only memory and new addresses."""
     hosts, facts = state.desired.hosts, state.observed.facts
     already_running = {
@@ -100,7 +100,7 @@ async def _host_findings(deployment: Deployment, state: State, plan: Plan) -> li
     of_engine = await engine_findings(deployment, state, plan)
     gets_ports = any(s.action == "enable-cluster" or s.args.get("stage") == "both" for s in plan)
     if not (starting or gets_ports):
-        memory = memory_findings(deployment.spec, deployment.placement, state.observed.hosts, resized)
+        memory = memory_findings(deployment.spec, state.placement, state.observed.hosts, resized)
         return [*of_engine, *await new_address_findings(deployment, state, plan), *memory, *disks]
     probes = await probe_paths(deployment, state, plan, hosts)
     # These nodes answer, although their units are not started.
@@ -109,8 +109,8 @@ async def _host_findings(deployment: Deployment, state: State, plan: Plan) -> li
     running = [n.name for n in state.desired.nodes if n.name not in not_running]
     check = partial(
         preflight,
-        with_chosen_engine(deployment),
-        deployment.placement,
+        with_chosen_engine(deployment, state),
+        state.placement,
         state.addresses,
         probes,
         running=running,
@@ -158,7 +158,7 @@ def _started_by_hand(node: str) -> Finding:
     )
 
 
-async def require_open_paths(deployment: Deployment, state: State, plan: Plan) -> None:
+async def require_open_paths(deployment: Session, state: State, plan: Plan) -> None:
     """Raises ``EngineError`` if something else still blocks a connection after the hosts' firewalls were opened."""
     findings = await _host_findings(deployment, state, plan)
     raise_for_errors([f for f in findings if f.rule in _PATH_RULES])

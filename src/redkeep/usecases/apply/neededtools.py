@@ -7,12 +7,13 @@ import asyncio
 from redkeep.hosts.tools import missing_tools
 from redkeep.model.finding import Finding, Severity
 from redkeep.model.plan import Plan
-from redkeep.run.deployment import Deployment, State
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
 
 
-async def tool_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def tool_findings(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """Returns one finding for each host that lacks programs."""
-    spec, engine, facts = deployment.spec, deployment.expected_engine, state.observed.facts
+    spec, engine, facts = deployment.spec, state.expected_engine, state.observed.facts
     started = {step.node for step in plan if step.action == "start"}
     # A start of servers that exist already can end an outage, so a missing program must not hold it up.
     ends_outage = bool(started) and all(
@@ -36,7 +37,7 @@ async def tool_findings(deployment: Deployment, state: State, plan: Plan) -> lis
             and engine.version.major >= 9,
             "application.deny": spec.application.deny and spec.aof,
             "data_dir": spec.data_dir_of(name),
-            "taking over servers": deployment.takes_over,
+            "taking over servers": state.request.takes_over,
         }
         purposes: dict[str, Severity] = {purpose: severity for purpose, used in in_use.items() if used}
         purposes["redkeep check and redkeep watch"] = "warning"

@@ -9,13 +9,13 @@ from redkeep.messages import tr
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
+from redkeep.planning.derive import State
 from redkeep.planning.hostfirewall import FirewallChanges, firewall_changes
 from redkeep.planning.placing.probes import HERE, Probe, blocked_paths, wanted_probes
-from redkeep.run.deployment import Deployment, State
-from redkeep.usecases.olderfile import is_edited
+from redkeep.run.session import Session
 
 
-async def new_address_findings(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+async def new_address_findings(deployment: Session, state: State, plan: Plan) -> list[Finding]:
     """Tests the addresses that running nodes are about to announce. A wrong one would cut them off."""
     if not (moved := _hosts_with_new_address(state)):
         return []
@@ -31,18 +31,16 @@ async def new_address_findings(deployment: Deployment, state: State, plan: Plan)
     ]
 
 
-async def probe_paths(
-    deployment: Deployment, state: State, plan: Plan, targets: Collection[str]
-) -> list[Probe]:
+async def probe_paths(deployment: Session, state: State, plan: Plan, targets: Collection[str]) -> list[Probe]:
     changes = {name: firewall_changes(state.desired, state.observed, name) for name in targets}
     new_hosts = {name for name, facts in state.observed.facts.items() if not facts.identity}
     wanted = [
         w
-        for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
+        for w in wanted_probes(deployment.spec, state.placement, state.addresses)
         if w.target in targets
         # A host that was removed and has come back still has its old firewall, which ``apply`` removes.
-        and w.target not in deployment.returned_hosts
-        and deployment.left_out.isdisjoint((w.source, w.target))
+        and w.target not in state.outline.returned_hosts
+        and state.request.left_out.isdisjoint((w.source, w.target))
         and not (w.source in new_hosts and _awaits_own_firewall(state, plan, w))
         and not _awaits_opening(state, w, changes[w.target])
     ]
@@ -53,7 +51,7 @@ async def probe_paths(
         if not (
             p.outcome == "timeout"
             and p.source in moved
-            and _awaits_own_firewall(state, plan, p, is_edited(deployment, "allow_from"))
+            and _awaits_own_firewall(state, plan, p, deployment.edit.touches("allow_from"))
         )
     ]
 

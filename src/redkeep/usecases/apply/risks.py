@@ -12,13 +12,14 @@ from redkeep.model.finding import Finding, Severity
 from redkeep.model.plan import Plan
 from redkeep.model.risks import RiskName
 from redkeep.planning.capacity import eviction_risk, memory_overflows
+from redkeep.planning.derive import State
 from redkeep.planning.placing.survival import placement_risk
-from redkeep.run.deployment import Deployment, State
-from redkeep.usecases.engine import flaw_risk, mixed_versions_risk
-from redkeep.usecases.olderfile import older_file_risk
+from redkeep.run.session import Session
+from redkeep.usecases.apply.engine import flaw_risk, mixed_versions_risk
+from redkeep.usecases.apply.olderfile import older_file_risk
 
 
-def risk_findings(deployment: Deployment, state: State, plan: Plan) -> Iterator[Finding]:
+def risk_findings(deployment: Session, state: State, plan: Plan) -> Iterator[Finding]:
     """Yields the risks that ``apply`` asks about, as errors if it would not go on without an answer."""
     spec = deployment.spec
     evictions = eviction_risk(memory_overflows(state.desired, state.observed))
@@ -26,7 +27,7 @@ def risk_findings(deployment: Deployment, state: State, plan: Plan) -> Iterator[
         ("engine-flaw", "plan-engine-risk", tr("engine"), flaw_risk(deployment, state)),
         ("mixed-versions", "plan-engine-risk", tr("engine"), mixed_versions_risk(deployment, state)),
         ("eviction", "plan-eviction", "maxmemory", evictions),
-        ("older-file", "plan-older-file", str(deployment.file), older_file_risk(deployment)),
+        ("older-file", "plan-older-file", str(deployment.file), older_file_risk(deployment, state)),
     ]
     for name, rule, subject, risk in risks:
         if risk:
@@ -35,10 +36,10 @@ def risk_findings(deployment: Deployment, state: State, plan: Plan) -> Iterator[
             yield Finding(rule, severity, subject, risk.what, why, _advice(spec, name, risk))
 
 
-async def confirm_risks(deployment: Deployment, state: State, approve: Approve) -> None:
+async def confirm_risks(deployment: Session, state: State, approve: Approve) -> None:
     spec = deployment.spec
-    await confirm_risk(approve, spec, "older-file", older_file_risk(deployment))
-    await confirm_risk(approve, spec, "one-host", placement_risk(spec, deployment.placement))
+    await confirm_risk(approve, spec, "older-file", older_file_risk(deployment, state))
+    await confirm_risk(approve, spec, "one-host", placement_risk(spec, state.placement))
     await confirm_risk(approve, spec, "engine-flaw", flaw_risk(deployment, state))
     await confirm_risk(
         approve, spec, "eviction", eviction_risk(memory_overflows(state.desired, state.observed))

@@ -8,7 +8,7 @@ from pathlib import Path
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
 from redkeep.usecases import reshard, switchover
-from redkeep.usecases.apply import ApplyResult
+from redkeep.usecases.apply.command import ApplyResult
 
 
 async def resume(

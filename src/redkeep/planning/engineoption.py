@@ -1,0 +1,75 @@
+"""One way to get the engine, as ``install/choice.py`` has examined it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import field
+from typing import Any
+
+from redkeep.errors import EngineError
+from redkeep.messages import joined, tr, tr_in
+from redkeep.model.endoflife import TABLE_DATE, Vulnerability
+from redkeep.model.engine import Engine, EngineRequest
+from redkeep.model.engineverdict import Verdict, table_age
+from redkeep.model.values import Value
+
+
+class Option(Value):
+    """A request, and what its installation would lead to."""
+
+    request: EngineRequest
+    #: host -> the engine that it has or would get
+    engines: Mapping[str, Engine] = field(default_factory=dict)
+    #: why the installation would fail
+    obstacles: tuple[EngineError, ...] = ()
+    #: the security of the engine on each host
+    verdicts: tuple[Verdict, ...] = ()
+    #: what the installation does besides copying a program
+    notes: tuple[str, ...] = ()
+    #: why Redkeep uses this option
+    why: str = ""
+    #: whether the installation asks to install a compiler
+    asks: bool = False
+    #: why the build of a fixed release, which ``choose`` has tried, is not possible
+    build_obstacle: EngineError | None = None
+
+    @property
+    def flaws(self) -> tuple[Vulnerability, ...]:
+        return tuple({flaw.id: flaw for verdict in self.verdicts for flaw in verdict.flaws}.values())
+
+    @property
+    def danger(self) -> tuple[int, bool, int]:
+        """A key that sorts the safest option first."""
+        return sum(f.pre_auth for f in self.flaws), any(v.ended for v in self.verdicts), len(self.flaws)
+
+    @property
+    def doubts(self) -> tuple[str, ...]:
+        """The limits of what Redkeep says about flaws."""
+        return (*dict.fromkeys(v.doubt for v in self.verdicts if v.doubt), table_age())
+
+    @property
+    def engine(self) -> Engine | None:
+        """The oldest of the engines."""
+        return min(self.engines.values(), key=lambda engine: engine.version, default=None)
+
+    def as_json(self) -> dict[str, Any]:
+        version = str(self.engine.version) if self.engine else None
+        return {
+            **self.request.as_dict("flavor", "source"),
+            "version": version,
+            **self.as_dict("why", "notes"),
+            "flaws": [flaw.id for flaw in self.flaws],
+            "flaws_as_of": str(TABLE_DATE),
+            "doubts": list(self.doubts),
+        }
+
+    @property
+    def title(self) -> str:
+        request = self.request
+        source = {
+            "package": tr("the distribution's package"),
+            "bundled": tr_in("source", "bundled"),
+            "tarball": tr("built from source"),
+            "binary": request.path,
+        }[request.source]
+        return joined(", ", (self.engine.name if self.engine else request.flavor.capitalize(), source or ""))

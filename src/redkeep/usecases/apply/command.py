@@ -1,0 +1,311 @@
+"""``redkeep apply``: makes the servers match the deployment file.
+
+A second run finishes interrupted work, and otherwise changes nothing. The steps of a plan are grouped into stages
+(``model/plan.py``), and ``run/converge.py`` runs one stage after the other.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from redkeep.hosts.sessions import Sessions
+from redkeep.messages import tr
+from redkeep.model.advice import Run
+from redkeep.model.behind import hosts_behind
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
+from redkeep.model.health import Health
+from redkeep.model.plan import Plan
+from redkeep.model.values import Value
+from redkeep.planning.derive import State
+from redkeep.planning.placing.unsafesettings import (
+    check_firewall,
+    check_passwordless,
+)
+from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.request import Request
+from redkeep.run.converge import StepResult
+from redkeep.run.health import assess
+from redkeep.run.observing import current_state
+from redkeep.run.opening import open_deployment
+from redkeep.run.removedhosts import RemovedHosts, contact_removed
+from redkeep.run.session import Session
+from redkeep.run.steps import Context
+from redkeep.run.steps.replication import wait_for_take_back
+from redkeep.run.verify import Check, Verified
+from redkeep.state import members
+from redkeep.usecases.apply.entering import enter
+from redkeep.usecases.apply.hungnodes import hung_nodes
+from redkeep.usecases.apply.neededtools import tool_findings
+from redkeep.usecases.apply.plan import (
+    PlanReport,
+    ShowPlan,
+    check_applicable,
+    client_warnings,
+    observe_for_plan,
+    plan_report,
+    with_script_notes,
+)
+from redkeep.usecases.apply.preflight import raise_for_errors, run_preflight
+from redkeep.usecases.apply.removals import check_removals, fence_lost_hosts, stop_old_servers
+from redkeep.usecases.apply.risks import confirm_risks
+from redkeep.usecases.apply.runplan import run_plan, silent_servers, wait_for_checks
+from redkeep.usecases.apply.withouthosts import (
+    missed_now,
+    still_behind,
+)
+from redkeep.usecases.endpoint import (
+    check_proxy_removals,
+    require_proxies_for,
+)
+from redkeep.usecases.url import Endpoint, application_lines, endpoints
+
+#: Hook that runs once the hosts match the deployment file. ``backup/`` uses it to install its timers.
+AfterHook = Callable[[Session, State, Emit], Awaitable[None]]
+
+
+class ApplyOptions(Value):
+    #: the hosts that the user gave to --remove and --lost
+    remove: Collection[str] = ()
+    lost: Collection[str] = ()
+    #: for these three, see ``open_deployment``
+    sessions: Sessions | None = None
+    base: str | None = None
+    adopt: str | None = field(default=None, repr=False)
+
+    @property
+    def request(self) -> Request:
+        lost = frozenset(self.lost)
+        return Request(lost, lost | frozenset(self.remove), takes_over=self.adopt is not None)
+
+    def open(self, spec: Spec, file: Path, approve: Approve) -> AbstractAsyncContextManager[Session]:
+        return open_deployment(
+            spec,
+            file,
+            save_state=True,
+            approve=approve,
+            sessions=self.sessions,
+            base=self.base,
+            adopt=self.adopt,
+            proxies=True,
+            reads_accounts=True,
+        )
+
+
+class ApplyResult(Verified, Value):
+    changed: bool
+    seconds: float
+    steps: tuple[StepResult, ...]
+    checks: tuple[Check, ...]
+    endpoints: tuple[Endpoint, ...]
+    #: connection details for applications, as lines of text
+    application: tuple[str, ...] = ()
+    #: the names of interrupted commands (reshard, switchover) that ``resume.py`` must finish
+    unfinished: tuple[str, ...] = ()
+    #: what ``redkeep status`` would say
+    health: Health | None = None
+    #: the hosts that were off
+    left_out: tuple[str, ...] = ()
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        return self.health.texts if self.health else ()
+
+    def as_json(self) -> dict[str, Any]:
+        return self.as_dict(
+            "changed",
+            "seconds",
+            "steps",
+            "verified",
+            "problems",
+            "health",
+            "endpoints",
+            "application",
+            "left_out",
+        )
+
+
+async def apply(
+    spec: Spec,
+    file: Path,
+    options: ApplyOptions,
+    *,
+    approve: Approve,
+    emit: Emit,
+    show: ShowPlan = lambda _: None,
+    after: AfterHook | None = None,
+) -> ApplyResult:
+    """Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or the error of a step."""
+    started = options.sessions.begun if options.sessions else time.monotonic()
+    async with options.open(spec, file, approve) as deployment, contact_removed(deployment) as removed:
+        run = _Run(deployment, removed, approve, emit, show)
+        state = await run.observe(options.request)
+        state, plan = await run.plan(state)
+        checks: list[Check] = []
+        if not plan and not deployment.rotating:  # steps can become necessary while the servers get ready
+            state, plan, checks = await run.wait_until_ready(state)
+        done: list[StepResult] = []
+        if has_work := bool(plan) or deployment.rotating:
+            await run.ask(state, plan)
+            done, state, checks = await run.carry_out(
+                state
+            )  # the next stage, observe again, until the plan is empty
+        else:
+            await run.record_without_steps(state, checks)
+        await run.save_members(state)
+        if after and (not has_work or all(c.ok for c in checks)):
+            await after(deployment, state, emit)
+        return await _result(deployment, state, started, done, checks)
+
+
+@dataclass
+class _Run:
+    """The parts of one ``apply``, in their order."""
+
+    deployment: Session
+    removed: RemovedHosts
+    approve: Approve
+    emit: Emit
+    show: ShowPlan
+    _client_warnings: tuple[str, ...] = ()
+    #: the plan that the user has seen already
+    _shown: Plan | None = None
+    #: the removed hosts that answer, and whose old servers could not be stopped
+    _not_stopped: frozenset[str] = frozenset()
+
+    async def observe(self, request: Request) -> State:
+        state = await observe_for_plan(self.deployment, request)
+        self._client_warnings = await client_warnings(self.deployment, state)
+        return await enter(self.deployment, state, self.approve, self.emit)
+
+    async def plan(self, state: State) -> tuple[State, Plan]:
+        """A host that was unreachable when it was removed still has its servers. They are stopped if it answers now."""
+        deployment = self.deployment
+        await check_applicable(deployment, state)
+        check_proxy_removals(deployment)
+        plan = whole_plan(state.desired, state.observed)
+        require_proxies_for(deployment, state, plan)
+        with_old_servers = await self.removed.with_old_servers(state)
+        if not (with_old_servers or state.outline.returned_hosts):
+            return state, plan
+        check_removals(deployment, state)
+        self.show(plan_report(deployment, state, self._client_warnings, tuple(with_old_servers)))
+        state = await stop_old_servers(deployment, state, with_old_servers, self.approve, self.emit)
+        self._shown, self._not_stopped = plan, frozenset(with_old_servers) - state.request.cleaned
+        return state, whole_plan(state.desired, state.observed)
+
+    async def wait_until_ready(self, state: State) -> tuple[State, Plan, list[Check]]:
+        deployment = self.deployment
+        if await wait_for_take_back(
+            Context(deployment.fleet, state.desired, state.observed, self.approve, self.emit)
+        ):
+            state = await current_state(deployment, state)
+        state, plan, checks = await wait_for_checks(deployment, state, self.emit)
+        if plan:
+            await check_applicable(deployment, state)
+        return state, plan, checks
+
+    async def ask(self, state: State, plan: Plan) -> None:
+        deployment = self.deployment
+        report = plan_report(deployment, state, self._client_warnings)
+        if plan != self._shown:
+            check_removals(deployment, state)
+            self.show(await with_script_notes(deployment, state, report))
+        if hung := [node.name for node in hung_nodes(state)]:
+            text = tr(
+                "No answer from {nodes}. If it hangs, first run: {restart}",
+                nodes=" ".join(hung),
+                restart=Run("restart", *hung),
+            )
+            self.emit(Note(text))
+        await _confirm_plan(deployment, state, report, self.approve, self.emit)
+
+    async def carry_out(self, state: State) -> tuple[list[StepResult], State, list[Check]]:
+        deployment = self.deployment
+        members.save(deployment.local_state, state.identity, done=False, proxies=deployment.proxies.in_file)
+        fence_lost_hosts(deployment, state, self.emit)
+        return await run_plan(
+            deployment, state, self.approve, self.emit, command="apply", unchecked=silent_servers(state)
+        )
+
+    async def record_without_steps(self, state: State, checks: list[Check]) -> None:
+        """Updates the hosts' records, for example after a command was interrupted behind its last step."""
+        deployment, unfinished = self.deployment, self.deployment.unfinished
+        if deployment.edit.waits:  # a new `backup:` needs programs, but no step
+            raise_for_errors(await tool_findings(deployment, state, Plan()))
+        for command in unfinished.requests.keys() & (
+            {"apply"} if state.request.left_out else {"apply", "restart"}
+        ):
+            async with deployment.locked("apply"):
+                await unfinished.put(command, None)
+        if not unfinished.has_recorded(deployment.spec):
+            async with deployment.locked("apply"):
+                await unfinished.record_applied(deployment.spec, missed_now(deployment, state))
+        if all(c.ok for c in checks) and still_behind(deployment, state) != hosts_behind(unfinished.requests):
+            async with deployment.locked("apply"):
+                await unfinished.put_behind(still_behind(deployment, state))
+        unfinished.note_seen()
+
+    async def save_members(self, state: State) -> None:
+        left = (self.removed.names - (await self.removed.reachable()).keys()) | self._not_stopped
+        local_state, proxies = self.deployment.local_state, self.deployment.proxies.in_file
+        members.save(local_state, state.identity, done=True, unreachable=left, proxies=proxies)
+
+
+async def _result(
+    deployment: Session, state: State, started: float, done: list[StepResult], checks: list[Check]
+) -> ApplyResult:
+    assessment = await assess(deployment, state, stale=True)
+    return ApplyResult(
+        bool(done),
+        time.monotonic() - started,
+        tuple(done),
+        tuple(checks),
+        endpoints(state),
+        application_lines(deployment, state),
+        tuple(sorted(deployment.unfinished.requests.keys() & {"reshard", "switchover"}))
+        if not state.request.left_out
+        else (),
+        assessment.health,
+        tuple(sorted(state.request.left_out)),
+    )
+
+
+async def _confirm_plan(
+    deployment: Session, state: State, report: PlanReport, approve: Approve, emit: Emit
+) -> None:
+    """Runs the preflight checks, and asks the user to accept the risks and confirm the plan."""
+    spec, plan = deployment.spec, report.plan
+    check_passwordless(spec, state.addresses)
+    check_firewall(state.desired, state.observed.hosts, state.addresses)
+    findings = await run_preflight(deployment, state, plan)
+    for finding in findings:
+        if finding.severity == "warning":
+            emit(
+                Note(
+                    tr(
+                        "warning  {subject}: {evidence}. {fix}",
+                        subject=finding.subject,
+                        evidence=finding.evidence,
+                        fix=finding.fix,
+                    )
+                )
+            )
+    raise_for_errors(findings)
+    await confirm_risks(deployment, state, approve)
+    removals = sum(s.destructive for s in plan)
+    detail = tr("servers to remove: {removals}; their data is kept", removals=removals) if removals else ""
+    approval = question(
+        tr("carry out {steps}?", steps=these_steps(len(list(plan)))), detail, applications=report.applications
+    )
+    await confirm(
+        approve,
+        approval,
+        where=str(deployment.file),
+        next=tr("to see the plan again: {plan}", plan=Run("plan")),
+    )
