@@ -138,7 +138,7 @@ class Identity(Value):
         )  # sets become sorted lists
 
     def as_successor_of(
-        self, stored: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
+        self, stored: Collection[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
         """Returns this identity with ``serial`` and ``retired`` continued from the newest of the ``stored`` ones.
 
@@ -153,7 +153,8 @@ class Identity(Value):
         for host, addrs in removed_host_addresses({h: hosts.get(h, {}) for h in lost}).items():
             retired[host] = [a for a in (addrs.private, addrs.public) if a]
         updated = replace(self, hosts=hosts, retired=retired, serial=newest.serial)
-        unchanged = newest.serial and updated.text() == newest.text()
+        # While a change is recorded as complete, the hosts have two records with the newest serial.
+        unchanged = newest.serial and updated.text() in (record.text() for record in stored)
         return updated if unchanged else replace(updated, serial=newest.serial + 1)
 
     @classmethod

@@ -64,7 +64,8 @@ def outline(spec: Spec, request: Request, seen: Observation) -> Outline:
     """Raises ``SpecError`` if the addresses cannot be decided, and ``RefusedError`` if an old server is down."""
     hosts, returned = current_hosts(request, seen.hosts, seen.removed_here)
     membership = membership_of(spec, request, seen)
-    hosts |= {name: Unreachable(tr("not asked")) for name in membership.removed_hosts if name not in hosts}
+    names = (*(host.name for host in spec.hosts), *membership.removed_hosts)
+    hosts = {name: hosts.get(name, Unreachable(tr("not asked"))) for name in names}
     hand_built = old_nodes(membership, seen.layout, hosts) if request.takes_over else frozenset()
     engines = (server.engine for server in seen.installed.values())
     engine = min(engines, key=lambda each: each.version, default=seen.offered_engine)

@@ -65,6 +65,9 @@ class Setup:
     request: Request = field(default_factory=Request)
     _composed: dict[str, list] = field(default_factory=dict, init=False, repr=False, compare=False)
 
+    def __repr__(self) -> str:
+        return f"Setup({self.spec.model_dump(exclude_defaults=True)}, {self.engine})"
+
     @classmethod
     def of(cls, spec: Spec, engine: Engine = REDIS_7) -> Setup:
         return cls(spec, place(spec), engine)

@@ -70,7 +70,7 @@ def test_every_file_that_opens_or_locks_a_deployment_uses_the_door_or_only_looks
         name = str(path.relative_to(SOURCE))
         changes = calls & {"deployment.locked", "converge", "run_plan", "deployment.unfinished.put"}
         if (
-            "begin_change" not in calls
+            not calls & {"begin_change", "begin_apply"}
             and calls & {"open_deployment", "open_for_look"}
             and (changes or name not in LOOKING_FILES)
         ):

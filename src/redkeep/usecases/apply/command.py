@@ -39,7 +39,7 @@ from redkeep.run.steps import Context
 from redkeep.run.steps.replication import wait_for_take_back
 from redkeep.run.verify import Check, Verified
 from redkeep.state import members
-from redkeep.usecases.apply.entering import enter
+from redkeep.usecases.apply.entering import begin_apply
 from redkeep.usecases.apply.hungnodes import hung_nodes
 from redkeep.usecases.apply.neededtools import tool_findings
 from redkeep.usecases.apply.plan import (
@@ -181,7 +181,7 @@ class _Run:
     async def observe(self, request: Request) -> State:
         state = await observe_for_plan(self.deployment, request)
         self._client_warnings = await client_warnings(self.deployment, state)
-        return await enter(self.deployment, state, self.approve, self.emit)
+        return await begin_apply(self.deployment, state, self.approve, self.emit)
 
     async def plan(self, state: State) -> tuple[State, Plan]:
         """A host that was unreachable when it was removed still has its servers. They are stopped if it answers now."""

@@ -25,7 +25,7 @@ from redkeep.usecases.endpoint import (
 )
 
 
-async def enter(deployment: Session, state: State, approve: Approve, emit: Emit) -> State:
+async def begin_apply(deployment: Session, state: State, approve: Approve, emit: Emit) -> State:
     """Returns the state to plan with. Raises an error if ``apply`` may not change the deployment now."""
     lost, row = state.request.lost, "apply (repair)" if only_repairs(deployment, state) else "apply"
     try:
