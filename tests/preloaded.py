@@ -167,6 +167,7 @@ def _do_lazy_work() -> None:
         hostscripts.script(str(file.relative_to(folder).with_suffix("")).removesuffix("/main"))
     for name in ("status", "apply", "migrate", "restore"):
         advice.command_of([name])
+    advice.record()
 
 
 def _command(
@@ -195,7 +196,7 @@ def _command(
     except SystemExit as exit:
         status = exit.code if isinstance(exit.code, int) else int(exit.code is not None)
         if (advice := sys.modules.get("tests.advice")) and (faults := advice.invalid_commands()):
-            print("Traceback: the parser refuses the advice", *faults, sep="\n", file=sys.stderr)
+            print("Traceback: the advice is faulty", *faults, sep="\n", file=sys.stderr)
             status = _INVALID_ADVICE
     except BaseException:
         traceback.print_exc()

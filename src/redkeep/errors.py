@@ -25,6 +25,8 @@ from __future__ import annotations
 
 from typing import Literal
 
+from redkeep.messages.text import Suggestion, advised, concatenated
+
 #: Why a server gave no answer. ``timeout`` leaves open whether the connection was accepted; with ``silent``, it was.
 NoAnswer = Literal["timeout", "silent", "no-listener", "unknown-name", "other-protocol", "connection-failed"]
 #: What code and scripts decide by, instead of an error's text. Each class has a default. JSON has these names.
@@ -69,11 +71,16 @@ class RedkeepError(Exception):
         self.where = where
         self.next = next
 
+    @property
+    def run(self) -> Suggestion | None:
+        """The command that ``next`` advises. It follows every edit of ``next``."""
+        return advised(self.next)
+
     def as_json(self) -> dict[str, str]:
         return {"what": self.what, "where": self.where, "next": self.next, "kind": self.kind}
 
     def __str__(self) -> str:
-        return "\n".join(line for line in (self.what, self.where, self.next) if line)
+        return concatenated(filter(None, (self.what, self.where, self.next)), "\n")
 
 
 class UsageError(RedkeepError):

@@ -29,10 +29,13 @@ async def later_backup(deployment: Session, state: State, salvaged: int) -> tupl
         command = Run("backup list")
         return tr("The backups might have more, but cannot be read now: {command}", command=command), command
     choices = {
-        b.second: Run("restore", b.id) for period in periods for b in period.backups if b.can_be_default
+        b.second: Run("restore", b.id).conditional
+        for period in periods
+        for b in period.backups
+        if b.can_be_default
     }
     if last := last_restorable_second([chain for period in periods for chain in period.chains]):
-        choices[last] = Run("restore", "--at", iso_time(last))
+        choices[last] = Run("restore", "--at", iso_time(last)).conditional
     if (newest := max(choices, default=-1)) < salvaged:
         return "", None
     return tr(

@@ -193,7 +193,8 @@ async def verify(
                     )
                     if intact:
                         error.next += ". " + tr(
-                            "For the newest other verified one: {restore}", restore=Run("restore", intact)
+                            "For the newest other verified one: {restore}",
+                            restore=Run("restore", intact).conditional,
                         )
                 raise
         stored = {(b.id, b.installation): b for b in await read_backups(deployment, state)}
@@ -286,7 +287,7 @@ async def _confirm_new_key(deployment: Session, approve: Approve) -> None:
             "The present key opens every backup in the store, so the key in {name} opens none. With it, "
             "{restore} finds only backups that are taken from then on.",
             name=BACKUP_KEY_VARIABLE,
-            restore=Run("restore"),
+            restore=Run("restore").conditional,
         )
         hint = tr(
             "to see the present key: unset {name}; {backup_key}",

@@ -23,7 +23,7 @@ def owner_notices(catalog: Catalog, interval: int | None, now: float) -> Iterato
             "warning  the store has backups of earlier hosts that are encrypted with another key. If you do not "
             "need them, run {backup_claim}. To restore them: {advice}",
             advice=use_saved_key(),
-            backup_claim=Run("backup claim"),
+            backup_claim=Run("backup claim").conditional,
         )
     for other in catalog.owners.values():
         silence = max(0, now - other.last_active)
@@ -38,7 +38,7 @@ def owner_notices(catalog: Catalog, interval: int | None, now: float) -> Iterato
                 advice += (
                     ""
                     if catalog.awaits_restore
-                    else tr(", until you run: {backup_claim}", backup_claim=Run("backup claim"))
+                    else tr(", until you run: {backup_claim}", backup_claim=Run("backup claim").conditional)
                 )
             yield tr(
                 "warning  other hosts may still write to this backup store: {other} did so {silence} ago. "
@@ -52,6 +52,6 @@ def owner_notices(catalog: Catalog, interval: int | None, now: float) -> Iterato
             "the store has the backups of earlier hosts: {owner}. To bring their data back, run {restore}. Only "
             "if you do not want that data: {backup_claim}",
             owner=catalog.history[0].owner,
-            restore=Run("restore"),
-            backup_claim=Run("backup claim"),
+            restore=Run("restore").conditional,
+            backup_claim=Run("backup claim").conditional,
         )

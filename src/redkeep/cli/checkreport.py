@@ -86,7 +86,7 @@ def checked_text(checked: CheckResult, *, brief: bool = False) -> str:
         )
     if checked.suppressed:
         parts.append(tr("\nSUPPRESSED by the deployment file"))
-        parts += [wrapped(_name(f) + f": {why}", "  ", "    ") for f, why in checked.suppressed]
+        parts += [wrapped(_name(f) + ": " + why, "  ", "    ") for f, why in checked.suppressed]
     if checked.needs_password and any("redis-cli " in part for part in parts):
         parts.append(tr("\nBefore you run these commands: export REDISCLI_AUTH='your password'"))
     if not checked.no_login:
@@ -186,13 +186,13 @@ def changes_text(before: CheckResult, now: CheckResult) -> str:
     summary = (
         tr("{new} new, {gone} gone", new=len(new), gone=len(resolved)) if new or resolved else tr("no change")
     )
-    lines = [with_time(f"{summary}. {_verdict(now)}"), *map(_finding_text, merge_findings(new))]
+    lines = [with_time(summary + ". " + _verdict(now)), *map(_finding_text, merge_findings(new))]
     lines += [wrapped(tr("gone: {finding}", finding=_name(f)), "  ", "    ") for f in resolved]
     return "\n".join(lines)
 
 
 def with_time(text: str) -> str:
-    return wrapped(f"{datetime.now().astimezone():%H:%M:%S}  {text}", "", " " * 10)
+    return wrapped(f"{datetime.now().astimezone():%H:%M:%S}  " + text, "", " " * 10)
 
 
 def merge_findings(findings: list[Finding]) -> list[Finding]:

@@ -57,7 +57,7 @@ def explanation_text(answer: Explanation) -> str:
     for number, cause in enumerate(answer.causes, 1):
         shown += lines(cause, f"  {number}. ")
     shown += [*heading(tr("To tell them apart, and to read more:")), f"  {answer.next}"]
-    shown += [f"  {Run('explain', page)}" for page in answer.pages]
+    shown += ["  " + Run("explain", page) for page in answer.pages]
     if answer.others:
         shown += [
             *heading(tr("The text also says:")),

@@ -29,7 +29,7 @@ def losses_text(copies: Sequence[KeptCopy]) -> str:
     for notice in loss_notices(copies):
         lines += [wrapped(f"W{notice.what[1:]}.", "  - ", "    "), wrapped(notice.files, "    ", "    ")]
         lines += [f"      {clean(place)}" for place in notice.places]
-        lines.append(wrapped(notice.advice + f" {notice.command}", "    ", "    "))
+        lines.append(wrapped(notice.advice + " " + notice.command, "    ", "    "))
     return "\n".join(lines)
 
 
@@ -38,7 +38,9 @@ def listing_text(listing: Listing) -> str:
     if with_files := [copy for copy in listing.copies if copy.files and copy.after_fork != "no"]:
         parts.append(_advice(tr("To see the keys that differ"), Run("kept show", _target(with_files))))
     elif listing.copies:
-        parts.append(_advice(tr("To end the notice"), Run("kept dismiss", _target(listing.copies))))
+        parts.append(
+            _advice(tr("To end the notice"), Run("kept dismiss", _target(listing.copies)).conditional)
+        )
     elif listing.unreachable:
         parts.append(tr("No reachable host has a record of missing writes."))
     else:
@@ -169,7 +171,11 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
                 wrapped(tr("The deployment's values can be newer, and --replace would undo their changes."))
             )
     if any(not found.copy.dismissed for found in result.copies):
-        steps.append(_advice(tr("To end the notice and delete the old files"), Run("kept dismiss", *target)))
+        steps.append(
+            _advice(
+                tr("To end the notice and delete the old files"), Run("kept dismiss", *target).conditional
+            )
+        )
     parts = parts or [tr("There is no kept copy with writes that may be missing.")]
     return "\n\n".join(filter(None, [*parts, *_unreachable(result.unreachable), "\n".join(steps)]))
 
@@ -214,7 +220,7 @@ def _not_read(found: Comparison) -> list[str]:
 
 
 def _unreachable(hosts: Mapping[str, str]) -> list[str]:
-    lines = bullets(f"{name}: {reason}" for name, reason in hosts.items())
+    lines = bullets(name + ": " + reason for name, reason in hosts.items())
     return (
         [tr("These hosts cannot be reached, and might have more copies:\n{lines}", lines=lines)]
         if hosts

@@ -15,8 +15,8 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.messages import tr
 from redkeep.messages.columns import left, width, wrap_wide
 from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.text import advised, commands_of, concatenated, map_commands, split_at_commands
 from redkeep.messages.translation import translated
-from redkeep.model.advice import commands_in, next_argv
 
 T = TypeVar("T")
 
@@ -63,15 +63,15 @@ def out_json(document: Any) -> None:
 
 
 def _with_argv(value: Any) -> Any:
-    """Adds ``next_argv`` beside each advice that has a command of Redkeep."""
+    """Adds ``next_argv`` beside each advice that carries a command of Redkeep."""
     if isinstance(value, list | tuple):
         return [_with_argv(item) for item in value]
     if not isinstance(value, dict):
         return value
     result = {key: _with_argv(item) for key, item in value.items()}
     for key in ("next", "command", "fix"):
-        if isinstance(advice := value.get(key), str) and (argv := next_argv(advice)):
-            result.setdefault("next_argv", argv)
+        if run := advised(value.get(key)):
+            result.setdefault("next_argv", list(run.argv))
     return result
 
 
@@ -113,7 +113,10 @@ def clean(text: str) -> str:
     """Escapes control characters, so that text from a server or host cannot control the terminal."""
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() else _escaped(c) for c in text)
+    return concatenated(  # a command is printable
+        piece if piece.isprintable() else "".join(c if c.isprintable() else _escaped(c) for c in piece)
+        for piece in split_at_commands(text)
+    )
 
 
 def _escaped(character: str) -> str:
@@ -154,19 +157,18 @@ def wrapped(text: str, first: str = "", rest: str = "") -> str:
     so that paths and commands can be copied.
     """
     text = clean(translated(text))
-    if any(text[start + len(run) :] in (".", "。") for start, run in commands_in(text)):
+    if any(text[start + len(run) :] in (".", "。") for start, run in commands_of(text)):
         text = text[:-1]  # it would be pasted as a part of the last word
     command = _COMMAND.search(text) if width(first) + width(text) > WIDTH else None
     if command:
         return f"{wrapped(text[: command.start()].rstrip(), first, rest)}\n{rest}  {command[0]}"
     # While it is wrapped, a command is one word of its width, made of a letter that the text lacks.
-    commands = list(commands_in(text))
+    commands = [run for _, run in commands_of(text)]
     letter = next((c for c in map(chr, range(0x250, 0x2AF)) if c not in text), "")
     if not (commands and letter):
         return _filled(text, first, rest)
-    for start, run in reversed(commands):
-        text = text[:start] + letter * width(run) + text[start + len(run) :]
-    return re.sub(f"{letter}+", lambda _: commands.pop(0)[1], _filled(text, first, rest))
+    text = map_commands(text, lambda run: letter * width(run))
+    return re.sub(f"{letter}+", lambda _: commands.pop(0), _filled(text, first, rest))
 
 
 def _filled(text: str, first: str, rest: str) -> str:

@@ -118,7 +118,12 @@ async def undo(
             tr("{count} keys from {copy}", count=deleted + put_back, copy=files[0].name)
         )
         force = Run("rescue redis", files[1], "--into", file, "--replace", "--server", Path(binary.path))
-        return Undone(deleted, put_back, left, force if put_back < sum(replaced.databases.values()) else None)
+        return Undone(
+            deleted,
+            put_back,
+            left,
+            force.conditional if put_back < sum(replaced.databases.values()) else None,
+        )
 
 
 def _file(deployment: Session, kind: str, time: str) -> Path:

@@ -6,13 +6,15 @@ what is shown to the user is translated, by ``translation.py``. The catalogue is
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from string import Formatter
 
 from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.text import Commands, Text, commands_of, concatenated, plain
 
 
-class Message(str):
+class Message(Text):
     """An English text that keeps what it was made of: a template and its values, or other texts."""
 
     template = ""
@@ -22,8 +24,19 @@ class Message(str):
     values: Mapping[str, object] = {}
     parts: tuple[str, ...] = ()
 
-    def __str__(self) -> str:
-        return self
+    @cached_property
+    def commands(self) -> Commands:
+        text = concatenated(self.parts or self._filled_in())
+        # A value, such as a list, can change after the text was made.
+        return commands_of(text) if text == self else ()
+
+    def _filled_in(self) -> Iterator[str]:
+        formatter = Formatter()
+        for literal, name, spec, conversion in formatter.parse(self.template) if self.values else ():
+            yield literal
+            if name:
+                value = formatter.convert_field(formatter.get_field(name, (), self.values)[0], conversion)
+                yield format(value, formatter.vformat(spec or "", (), self.values))
 
     def __add__(self, other: str) -> str:
         return joined("", (self, other))
@@ -37,19 +50,13 @@ class Message(str):
             return super().format(*positional, **values)
         return tr(self.template, **values)
 
-    def __deepcopy__(self, memo: object) -> Message:
-        return self
-
-    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        return str, (self[:],)
-
 
 def tr(template: str, /, **values: object) -> str:
     """Marks a text, and fills in its values as ``str.format`` does. Without values, braces are ordinary characters.
 
     ``tr(node.role)`` works for the words in ``vocabulary.py``.
     """
-    if isinstance(template, Message) and not values:
+    if not values and (isinstance(template, Message) or commands_of(template)):
         return template
     message = Message(template.format_map(values) if values else template)
     message.template, message.values = template, values
@@ -76,10 +83,10 @@ def with_translation(text: str, translation: str) -> str:
 
 
 def joined(separator: str, texts: Iterable[str]) -> str:
-    """Like ``separator.join(texts)``, but single words among the texts stay translatable."""
+    """Like ``separator.join(texts)``, but keeps the commands, and single words stay translatable."""
     parts = [part for text in texts for part in (separator, text)][1:]
     if not any(isinstance(part, Message) for part in parts):
-        return "".join(parts)
+        return concatenated(parts)
     message = Message("".join(parts))
     message.parts = tuple(filter(None, parts))
     return message if "\n" in message else _remember(message)
@@ -98,7 +105,7 @@ _MAX_RECENT = 30_000
 
 def lookup_key(text: str) -> str:
     """Returns the text without what changes when it becomes a sentence: the first capital, and the full stop."""
-    text = text.strip().removesuffix(".")
+    text = plain(text).strip().removesuffix(".")
     return text[:1].lower() + text[1:]
 
 

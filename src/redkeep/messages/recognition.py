@@ -8,6 +8,7 @@ from string import Formatter
 
 from redkeep.messages import Message, joined, tr
 from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.text import Suggestion, commands_of
 from redkeep.messages.translation import catalogue
 
 #: Where texts are joined, the widest gap first.
@@ -37,13 +38,20 @@ def recognized(text: str, into: str = "") -> str:
     Use it only for Redkeep's own sentences. A server's reply or a user's text might fit a template by chance.
     """
     into = into or language()
-    if into == ENGLISH or isinstance(text, Message):
+    if into == ENGLISH or isinstance(text, Message | Suggestion):
         return text
     return tr(text) if text in catalogue(into) else _recognize(text, into)
 
 
-@lru_cache(maxsize=1000)
 def _recognize(text: str, into: str) -> str:
+    """Equal texts can have different commands, so a text with commands is not cached."""
+    if commands := commands_of(text):
+        return commands[0][1] if text == commands[0][1] else _match.__wrapped__(text, into)
+    return _match(text, into)
+
+
+@lru_cache(maxsize=1000)
+def _match(text: str, into: str) -> str:
     core = text.strip()
     if " " not in core:
         return text
@@ -52,12 +60,17 @@ def _recognize(text: str, into: str) -> str:
         return joined("", (before, _recognize(core, into), after))
     for literal, template in _templates(into) if len(text) <= _MAX_LENGTH else ():
         if literal in text and (match := _pattern(template).fullmatch(text)):
-            values = {name: _Formatted(_recognize(value, into)) for name, value in match.groupdict().items()}
+            values = {
+                name: _Formatted(_recognize(text[slice(*match.span(name))], into))
+                for name in match.groupdict()
+            }
             if (message := tr(template, **values)) == text:
                 return message
     for separator in _SEPARATORS:
         if separator in text:
-            pieces = re.split(r"(?<=\.) " if separator == ". " else re.escape(separator), text)
+            pieces = text.split(separator)
+            if separator == ". ":
+                pieces = [*(piece + "." for piece in pieces[:-1]), pieces[-1]]
             # Before a colon, or in a list, a single word might be the name of a host.
             recognize = _recognize if separator in (": ", ", ") else recognized
             return joined(separator.lstrip("."), [recognize(piece, into) for piece in pieces])

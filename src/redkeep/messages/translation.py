@@ -13,6 +13,7 @@ from typing import Any
 from redkeep.messages import LENGTHS, RECENT, START, Message, lookup_key
 from redkeep.messages.columns import is_wide
 from redkeep.messages.language import CHINESE, ENGLISH, language
+from redkeep.messages.text import Suggestion, concatenated
 
 #: A place where a message can begin: a word, or a punctuation mark.
 _BEGINNING = re.compile(r"(?<![^\s(\[])\S|[,;:.](?= )")
@@ -57,6 +58,8 @@ def catalogue(into: str) -> Mapping[str, str]:
 
 def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
     """Looks only for messages that are shorter than ``limit``, so that no message is found inside itself."""
+    if isinstance(text, Suggestion):
+        return text
     if not isinstance(text, Message):
         return _join(list(_pieces(text, entries, limit)))
     limit = len(lookup_key(text))
@@ -101,7 +104,7 @@ class _Filler(Formatter):
                 tight = (
                     is_translated and literal[-1:] == " " and is_wide(result[-2:-1]) and is_wide(value[:1])
                 )
-                result = (result[:-1] if tight else result) + value
+                result = concatenated((result[:-1] if tight else result, value))
         return result
 
 
@@ -120,8 +123,9 @@ def _pieces(text: str, entries: Mapping[str, str], limit: int) -> Iterator[tuple
                 translation = _translate(message, entries, limit)
                 if translation != message:
                     yield text[done:start], text[done:start]
-                    stop = r"[。.]\Z" if message.rstrip().endswith(".") else ""
-                    yield re.sub(stop, "", translation.strip()), text[start:end]
+                    translation = translation.strip()
+                    has_stop = message.rstrip().endswith(".") and translation.endswith(("。", "."))
+                    yield translation[:-1] if has_stop else translation, text[start:end]
                     done = end
                     break
     yield text[done:], text[done:]
@@ -154,5 +158,5 @@ def _join(pieces: Sequence[tuple[str, str]]) -> str:
             result = result[:-1]
         elif changed[index] and result.endswith(("。", "：")) and re.match(r" \S", text):
             text = text[1:]
-        result += text
+        result = concatenated((result, text))
     return result

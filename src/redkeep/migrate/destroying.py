@@ -71,6 +71,6 @@ async def _detach(sides: Sides, facts: Facts) -> None:
     note = tr(
         "The old server {source} keeps its keys, and refuses writes. To use it again: {abandon}",
         source=sides.migration.source,
-        abandon=Run("migrate", "--abandon"),
+        abandon=Run("migrate", "--abandon").conditional,
     )
     sides.emit(Note(note))

@@ -13,8 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from redkeep.messages.text import Suggestion
 from redkeep.model.finding import Command
 
 #: A ``Path`` is absolute in ``Run.argv``.
@@ -53,11 +54,9 @@ class Subject(NamedTuple):
 
 
 SUBJECT: ContextVar[Subject] = ContextVar("subject", default=Subject())  # noqa: B039  immutable
-#: The commands of this process, by their text. A command is found here after it became a part of a plain string.
-_MADE: dict[str, Run] = {}
 
 
-class Run(Command):
+class Run(Command, Suggestion):
     """A command of Redkeep. As a string, it is quoted for a shell in the present folder.
 
     ``file`` is for a command about another deployment than that of the running command.
@@ -66,8 +65,6 @@ class Run(Command):
     command: str
     arguments: tuple[Word, ...]
     file: Path | None
-    #: the words of the same command for any folder
-    argv: tuple[str, ...]
 
     def __new__(cls, command: str, *arguments: object, file: Path | str | None = None) -> Run:
         given = tuple(word if isinstance(word, Path) else str(word) for word in arguments)
@@ -78,11 +75,17 @@ class Run(Command):
             str(_absolute(word)) if isinstance(word, Path) else word
             for word in _words(command, given, chosen, here=False)
         )
-        _MADE[run] = run
         return run
 
-    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        return Command, (self[:],)
+    @property
+    def conditional(self) -> Run:
+        """The same command, for a text that only mentions it, or advises it for a case that only the user can judge.
+
+        Use it where the command deletes or gives up something. It is printed as usual, but is never ``next_argv``.
+        """
+        run = str.__new__(Run, self)
+        vars(run).update(vars(self), is_conditional=True)
+        return run
 
 
 def _words(command: str, arguments: Sequence[Word], file: Path | None, *, here: bool) -> list[Word]:
@@ -147,24 +150,3 @@ def about(file: Path) -> Iterator[None]:
         yield
     finally:
         SUBJECT.reset(token)
-
-
-def commands_in(text: str) -> Iterator[tuple[int, Run]]:
-    """Yields each command that was put into the text, with its position."""
-    end = 0
-    for match in re.finditer(r"(?a)(?<![\w/.-])redkeep ", text):
-        start = match.start()
-        found = [
-            run
-            for run in list(_MADE.values())
-            if text.startswith(run, start) and not re.match(r"(?a)[\w-]| --?\w", text[start + len(run) :])
-        ]
-        if found and start >= end:
-            run = max(found, key=len)
-            end = start + len(run)
-            yield start, run
-
-
-def next_argv(advice: str) -> list[str] | None:
-    """Returns the words of the first command of Redkeep in the advice, for JSON."""
-    return next((list(run.argv) for _, run in commands_in(advice)), None)

@@ -7,15 +7,14 @@ from dataclasses import field
 from typing import Any, Literal, TypeVar
 
 from redkeep.messages import joined, tr
+from redkeep.messages.text import Suggestion, Text, advised, concatenated
 from redkeep.model.values import Value
 
 Severity = Literal["error", "warning", "info"]
 
 
-class Command(str):
+class Command(Text):
     """A shell command that works as printed. It gets its own line in a finding's fix."""
-
-    __slots__ = ()
 
 
 class Finding(Value):
@@ -49,6 +48,11 @@ class Finding(Value):
     accepted: bool = False
 
     @property
+    def run(self) -> Suggestion | None:
+        """The command of Redkeep that the fix advises."""
+        return advised(self.fix)
+
+    @property
     def commands(self) -> tuple[str, ...]:
         return tuple(line.strip() for line in self.fix.split("\n") if line.startswith("  "))
 
@@ -58,9 +62,8 @@ class Finding(Value):
 
 def fix_lines(parts: Iterable[str]) -> str:
     """Joins sentences and commands into a fix. Escapes line feeds, because the parts might contain server replies."""
-    return "\n".join(
-        ("  " if isinstance(p, Command) else "") + p.replace("\n", "\\x0a").strip() for p in parts
-    )
+    lines = (("  " if isinstance(p, Command) else "") + p.replace("\n", "\\x0a").strip() for p in parts)
+    return concatenated(lines, "\n")
 
 
 class Report(Value):

@@ -6,6 +6,7 @@ from dataclasses import field
 from typing import Any, Literal, get_args
 
 from redkeep.messages import tr
+from redkeep.messages.text import Suggestion, advised
 from redkeep.model.advice import Run
 from redkeep.model.values import Value
 
@@ -36,6 +37,10 @@ class Condition(Value):
     text: str = ""
     #: that command alone
     command: str = field(default_factory=lambda: Run("check"))
+
+    @property
+    def run(self) -> Suggestion | None:
+        return advised(self.command)
 
     @classmethod
     def unless(

@@ -72,7 +72,7 @@ def _notice(copies: Sequence[KeptCopy]) -> LossNotice:
         )
     else:
         files = tr("No old files were found in:") if places else no_files(copies)
-        advice, command = tr("To end this notice:"), Run("kept dismiss", first.id)
+        advice, command = tr("To end this notice:"), Run("kept dismiss", first.id).conditional
         if len(copies) > 1:
             advice, command = tr("To list the records:"), Run("kept list")
     return LossNotice(tuple(copies), what, files, tuple(places), advice, command)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from redkeep.messages.text import concatenated
 from redkeep.model.values import Value
 
 
@@ -13,4 +14,4 @@ class Remedy(Value):
     command: str
 
     def __str__(self) -> str:
-        return f"{self.problem}; {self.advice}: {self.command}"
+        return concatenated((self.problem, "; ", self.advice, ": ", self.command))

@@ -318,8 +318,8 @@ def unreachable_proxy_notes(desired: Desired, observed: Observed, *, removed_onl
                 "remove it: {apply}. If that host is gone: {apply_lost}",
                 host=proxy.host,
                 reason=view.reason,
-                apply=Run("apply", "--remove", proxy.host),
-                apply_lost=Run("apply", "--lost", proxy.host),
+                apply=Run("apply", "--remove", proxy.host).conditional,
+                apply_lost=Run("apply", "--lost", proxy.host).conditional,
             )
         elif not removed_only:
             yield tr(

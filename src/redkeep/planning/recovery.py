@@ -141,7 +141,7 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
                     "{cost}. To accept that, and end the outage",
                     cost=promotion_cost(replica.name, view, primary.name),
                 ),
-                Run("promote", replica.name),
+                Run("promote", replica.name).conditional,
             ),
         )
 
@@ -206,7 +206,7 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
             first=first,
             cost=cost,
         ),
-        salvage,
+        salvage.conditional if down else salvage,
     )
 
 

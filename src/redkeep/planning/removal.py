@@ -139,7 +139,7 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
         ):  # there is no failover to wait for
             error.next = tr(
                 "bring it back. If it is lost for good, {apply} promotes a replica",
-                apply=Run("apply", "--lost", primary.host),
+                apply=Run("apply", "--lost", primary.host).conditional,
             )
         raise error
     if primary or desired.spec.mode != "cluster":

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import alternative_to
@@ -202,7 +202,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         view = observed.nodes[node.name]
         if isinstance(view, Unreachable):
             raise cannot_log_in(node.name, view)
-        if why := "; ".join(_problems(desired, observed, node, view)):
+        if why := joined("; ", _problems(desired, observed, node, view)):
             raise _refused(why, node.name, tr("correct this, then run the command again"))
         if bound := observed.adopted[node.name].starters.bound_by:
             raise _refused(

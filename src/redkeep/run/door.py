@@ -204,12 +204,12 @@ def partner_texts(file: Path, partner: Partner) -> tuple[str, str]:
             "--finish and --cancel close them. On another computer, also give the old deployment file"
         )
     with about(Path("NEW.yaml")):
-        cancel = Run("migrate", str(file), "--cancel")
+        cancel = Run("migrate", str(file), "--cancel").conditional
     return (
         tr("the keys of this deployment move, or have moved, to {name}", name=partner.name),
         tr(
             "once that migration has finished: {destroy}. To go on here instead: {cancel}",
-            destroy=Run("destroy"),
+            destroy=Run("destroy").conditional,
             cancel=cancel,
         ),
     )

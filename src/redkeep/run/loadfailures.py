@@ -61,7 +61,9 @@ def require_loadable(desired: Desired, observed: Observed, node: DesiredNode, fa
     if not (failure.damaged and copy):
         remedy = load_remedy(desired, observed, node, failure)
         raise EngineError(
-            remedy.problem, where=f"{node.host}: {node.paths.data}", next=f"{remedy.advice}: {remedy.command}"
+            remedy.problem,
+            where=node.host + ": " + node.paths.data,
+            next=remedy.advice + ": " + remedy.command,
         )
 
 

@@ -65,7 +65,7 @@ def require_majority(deployment: Session, state: State) -> None:
                 "if {host} was removed and has come back: {apply}; if not, an intruder might be on {others}",
                 host=name,
                 others=joined(tr(" or "), others),
-                apply=Run("apply", "--remove", name),
+                apply=Run("apply", "--remove", name).conditional,
             ),
         )
     members = newest.hosts.keys() - state.request.lost - deployment.fleet.unconfirmed
@@ -73,7 +73,7 @@ def require_majority(deployment: Session, state: State) -> None:
     recorded = [name for name in members if name in records]
     if down and len(recorded) <= len(down):
         in_file = joined(tr(" and "), (h.name for h in deployment.spec.hosts if h.name in down))
-        command = Run("apply", *for_each("--lost", down))
+        command = Run("apply", *for_each("--lost", down)).conditional
         if_lost = (
             tr("take {hosts} out of the deployment file, then {command}", hosts=in_file, command=command)
             if in_file

@@ -266,7 +266,7 @@ def restore_status(unfinished: Unfinished, observed: Observed) -> tuple[str, str
 
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
     """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
-    lines = [f"{error.what} ({error.where}): {error.next}" for error in unfinished.damaged]
+    lines = [error.what + f" ({error.where}): " + error.next for error in unfinished.damaged]
     if left := restarts_left(unfinished, observed):
         lines.append(
             tr(

@@ -39,7 +39,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
     """
     async with open_deployment(spec, file, save_state=False, approve=approve, proxies=True) as deployment:
         if not deployment.systemd:
-            hint = tr("{destroy} stops the servers, and keeps their data", destroy=Run("destroy"))
+            hint = tr("{destroy} stops the servers, and keeps their data", destroy=Run("destroy").conditional)
             raise RefusedError(tr("these servers are not systemd services"), where=str(file), next=hint)
         state = await current_state(deployment)
         interrupted = _was_interrupted(state)

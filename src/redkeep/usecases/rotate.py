@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
@@ -158,7 +158,7 @@ async def rotate(
         words = [role.replace(ACCOUNT_ROLE, "--account ", 1) for role in wanted]
         require_proxies_for(deployment, state, Plan(), " ".join(["rotate", *["--finish"] * revoke, *words]))
         if spec.endpoint and {"gate", CA} & set(roles):
-            approval = replace(approval, detail=f"{approval.detail}\n{_PROXIES_RELOAD}".strip())
+            approval = replace(approval, detail=(approval.detail + "\n" + _PROXIES_RELOAD).strip())
         await confirm(approve, approval, next=tr("run the command again"))
         done, _, checks = await run_plan(deployment, state, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
@@ -249,7 +249,7 @@ def _start_question(roles: Sequence[str], spec: Spec) -> Approval:
     return Approval(
         "ordinary",
         tr("replace {roles}?", roles=describe_roles(_shown(roles, spec.endpoint))),
-        "\n".join(lines),
+        joined("\n", lines),
     )
 
 

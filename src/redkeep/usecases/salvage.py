@@ -139,7 +139,7 @@ async def _require_damage(deployment: Session, state: State, node: DesiredNode) 
         raise RefusedError(
             tr("nothing was changed: {reason}", reason=remedy.problem),
             where=node.host,
-            next=f"{remedy.advice}: {remedy.command}",
+            next=remedy.advice + ": " + remedy.command,
         )
     return failure
 
@@ -173,5 +173,5 @@ def _describe_loss(verdict: str, file: Path) -> str:
                 "shows how to bring back the keys before the damage, if there are any. To get all keys from a backup: "
                 "{restore}",
                 command=Run("kept list", file=file),
-                restore=Run("restore"),
+                restore=Run("restore").conditional,
             )

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
+from redkeep.messages import joined
 from redkeep.model.advice import Run
 from redkeep.watch.checkups import HealthReport
 from redkeep.watch.incidents import Incident
@@ -39,7 +40,7 @@ def aftermath(
             )
         if not (health and health.good):
             lines.append(texts.remaining(health))
-    return "\n".join(lines) or texts.tr("Nothing to do.") * bool(incident.ended), copies[-_MAX_COPIES:]
+    return joined("\n", lines) or texts.tr("Nothing to do.") * bool(incident.ended), copies[-_MAX_COPIES:]
 
 
 def kept_message(texts: Texts, copies: Sequence[Copy]) -> tuple[str, str]:
@@ -89,7 +90,7 @@ def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
                 kept_list=Run("kept list"),
             )
         )
-    return "\n".join(lines)
+    return joined("\n", lines)
 
 
 def _unrecorded_losses(

@@ -10,6 +10,7 @@ from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.messages.text import Suggestion
 from redkeep.model.advice import Run
 from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK
 from redkeep.model.values import Value
@@ -64,7 +65,12 @@ class HealthReport(Value):
         return cls(
             status["state"],
             [
-                Problem("endpoint" if p in own else p["topic"], p["text"], p["answer"], p["command"])
+                Problem(
+                    "endpoint" if p in own else p["topic"],
+                    p["text"],
+                    p["answer"],
+                    Suggestion.received(p["command"], p.get("next_argv")),
+                )
                 for p in health["problems"]
             ],
             answers,

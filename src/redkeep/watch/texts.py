@@ -9,7 +9,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
@@ -181,14 +181,14 @@ class Texts:
         else:
             first = tr("It is not known yet whether everything else is in order. See {command}")
         lines = [self.quoted(problem.text) for problem in health.problems[:_MAX_PROBLEMS]] if health else []
-        return "\n".join([self.tr(first, command=self.status_command), *lines])
+        return joined("\n", [self.tr(first, command=self.status_command), *lines])
 
     def health_warning(self, topic: str, answer: str, problems: Sequence[Problem]) -> tuple[str, str]:
         shown = [problem for problem in problems if problem.topic == topic][:_MAX_PROBLEMS]
         lines = [self.quoted(problem.text) for problem in shown]
         if shown and not lines[-1].endswith(shown[0].command):
             lines.append(self.tr("What to do: {command}", command=shown[0].command))
-        return self.answer(topic, answer), "\n".join(lines)
+        return self.answer(topic, answer), joined("\n", lines)
 
     def not_delivered(self, recipient: str, reason: str) -> tuple[str, str]:
         return self.tr(
@@ -270,11 +270,12 @@ class Texts:
                 if kind == "MISCONF" and self.managed:  # each server needs the command
                     nodes = [*dict.fromkeys(name for name, text in of_all if kind_of(text) == kind)]
                     commands = (self.tr(_causes(name)[kind][1]) for name in nodes[:_MAX_COMMANDS])
-                    return self.tr(cause, node=node), "\n".join(
+                    return self.tr(cause, node=node), joined(
+                        "\n",
                         [
                             self.tr("Find the cause, such as a full disk: {check}", check=Run("check")),
                             *commands,
-                        ]
+                        ],
                     )
                 if counts := REPLICAS_IN_SYNC.search(error):
                     advice = _lower_min_replicas() if int(counts[1]) >= int(counts[2]) else advice
@@ -439,7 +440,7 @@ class Texts:
         advice = self.tr(text)
         if self._check_command:
             advice = self.tr("What to do: {command}", command=self._check_command)
-        return f"{self._memory_cause(self)}\n{advice}".lstrip() if text == _free_memory() else advice
+        return (self._memory_cause(self) + "\n" + advice).lstrip() if text == _free_memory() else advice
 
 
 ENGLISH = Texts()

@@ -1,5 +1,6 @@
 """A stored second stays as it is when the live history forks."""
 
+import shlex
 import shutil
 
 import pytest
@@ -43,5 +44,6 @@ def test_a_shortened_file_does_not_replace_stored_writes(build, fork, tmp_path):
         assert balance_at(site, later) == b"1"
         assert balance_at(site, second) == b"100"
         if fork == "salvage":
-            site.run(*salvaged["next_argv"][1:], "--yes").ok()
+            assert "next_argv" not in salvaged, "the restore would replace the writes since the salvage"
+            site.run(*shlex.split(salvaged["next"])[1:], "--yes").ok()
             assert client.get("balance") == b"100"

@@ -21,7 +21,8 @@ QUICK = "repl-diskless-sync-delay 0\n"
 def advised(site, *arguments):
     refused = attempt(site, *arguments, "--json")
     assert refused.status == 4, refused.transcript
-    return refused.json["error"]["next_argv"][2:]
+    assert "next_argv" not in refused.json["error"], "only the user may give up writes"
+    return re.search(r"redkeep migrate((?: --[a-z-]+)+)", refused.json["error"]["next"])[1].split()
 
 
 @pytest.fixture

@@ -6,10 +6,12 @@ import ast
 import json
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from tests.advice import COMMAND, command_of, parse
+from tests.advice import COMMAND, command_of, lost_command, parse
 from tests.cli import Redkeep
 
 import redkeep
@@ -17,10 +19,17 @@ from redkeep.cli import output
 from redkeep.cli.commandline import NAMES
 from redkeep.cli.subject import subject_of
 from redkeep.errors import RedkeepError
-from redkeep.messages import tr
-from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, WITHOUT_FILE, Run, Subject, again, next_argv
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
+from redkeep.messages.text import advised, commands_of
+from redkeep.messages.translation import translated
+from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, WITHOUT_FILE, Run, Subject, again
+from redkeep.model.finding import Command, Finding, fix_lines
+from redkeep.model.remedy import Remedy
 from redkeep.model.work import RestoreRequest
+from redkeep.run.door import partner_texts
 from redkeep.run.jobs.records import error_as_json, error_from_json
+from redkeep.run.postponed import Postponing
 
 
 @pytest.fixture
@@ -95,7 +104,10 @@ def test_a_command_stays_on_one_line(typed, monkeypatch, language):
     monkeypatch.setattr(output, "language", lambda: language)
     run = Run("apply", *["--lost", "a-host"] * 6)
     for length in range(45):
-        assert output.wrapped("字 " * length + f"run {run} again, or ({Run('plan')}) {run}").count(run) == 2
+        text = "字 " * length + "run " + run + " again,\x07 or (" + Run("plan") + ") " + run
+        assert output.wrapped(text).count(run) == 2
+        assert output.wrapped_lines("first\n  " + text).count(run) == 2
+        assert output.bullets([text + "\n  true"]).count(run) == 2
 
 
 def test_the_advice_of_a_job_names_the_deployment_of_its_reader(typed):
@@ -109,7 +121,7 @@ def test_the_advice_of_a_job_names_the_deployment_of_its_reader(typed):
 
 
 def test_no_full_stop_joins_the_last_word_of_a_command(typed):
-    assert output.wrapped(f"Run {Run('apply')}.") == "Run redkeep apply"
+    assert output.wrapped("Run " + Run("apply") + ".") == "Run redkeep apply"
 
 
 def test_data_that_looks_like_advice_is_not_edited(typed, capsys):
@@ -119,8 +131,123 @@ def test_data_that_looks_like_advice_is_not_edited(typed, capsys):
     assert capsys.readouterr().out == "job:redkeep apply\n"
 
 
-def test_the_beginning_of_a_command_is_not_the_advice(typed):
-    assert next_argv(Run("destroy") + " --no-such-option") is None
+def json_of(error, capsys):
+    output.show_error(error, as_json=True)
+    return json.loads(capsys.readouterr().out)["error"]
+
+
+def test_text_that_looks_like_advice_has_no_words(typed, capsys):
+    text = f"the key is named {Run('destroy')}"
+    assert "next_argv" not in json_of(RedkeepError("failed", next=text), capsys)
+    assert lost_command(text, [Run("destroy")]) == "redkeep destroy"
+
+
+def test_the_old_deployment_of_a_migration_does_not_advise_its_destruction(typed, capsys):
+    what, hint = partner_texts(Path("old.yaml"), SimpleNamespace(takes_keys=True, name="new"))
+    error = json_of(RedkeepError(what, next=hint), capsys)
+    assert "has finished: redkeep destroy" in error["next"]
+    assert "next_argv" not in error
+
+
+def test_no_later_command_takes_the_place_of_a_conditional_one(typed):
+    assert advised(Run("destroy").conditional + ", then " + Run("apply")) is None
+    assert advised(Run("apply") + "; or " + Run("destroy").conditional) == "redkeep apply"
+
+
+def test_the_command_follows_each_edit_of_the_advice(typed):
+    error = RedkeepError("failed", next=Run("apply"))
+    error.next += tr(", then {status}", status=Run("status"))
+    assert error.run == "redkeep apply"
+    error.next = tr("{second}, after {first}", first=error.next, second=Run("check"))
+    assert error.run == "redkeep check"
+    error.next = "wait"
+    assert error.run is None
+    finding = Finding("rule", "error", "a", "", "", fix_lines(["run:", Command(Run("plan") + " | less")]))
+    assert finding.run == "redkeep plan"
+    assert replace(finding, fix="wait").run is None
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        str,
+        Command,
+        lambda text: text[3:-1],
+        lambda text: (" " + text + " ").strip(),
+        lambda text: text.removeprefix("when").removesuffix("again"),
+        lambda text: text.replace("servers", "hosts"),
+        lambda text: text.partition(",")[0],
+        lambda text: ("a\r\n" + text + "\nb").splitlines()[1],
+        lambda text: ("a; " + text).split("; ")[1],
+        lambda text: joined("; ", ["a", text]),
+        lambda text: tr(
+            "{count:,} {name!r} {{}} {error}", count=1000, name="a", error=RedkeepError("a", next=text)
+        ),
+        lambda text: str(Remedy("a", text, "b")),
+        lambda text: translated(text, "zh"),
+        lambda text: translated("a: " + text + ".", "zh"),
+        lambda text: translated(recognized(text[:], "zh"), "zh"),
+    ],
+)
+def test_a_text_keeps_its_command(typed, edit):
+    run = Run("status")
+    text = edit(tr("when {status} reaches all servers, run the same command again", status=run))
+    assert commands_of(text) == ((text.index(run), run),)
+    assert advised(text) is run
+
+
+def test_a_part_of_a_command_is_no_command(typed):
+    assert advised(Run("apply", "--lost", "a")[:-2]) is None
+
+
+def test_a_job_passes_on_which_command_is_conditional(typed):
+    record = json.dumps(error_as_json(RedkeepError("failed", next="or " + Run("restore").conditional)))
+    typed("status -f s.yaml")
+    error = error_from_json(json.loads(record))
+    assert (error.next, error.run) == ("or redkeep restore -f s.yaml", None)
+
+
+def test_the_error_of_a_released_job_is_read(typed):
+    typed("status -f s.yaml")
+    record = {"kind": "HostError", "what": "failed", "where": "a", "next": "in 2 s, run redkeep apply"}
+    assert error_from_json(record).next == record["next"]
+    values = {"seconds": 2.2, "apply": "redkeep apply"}
+    mark = {
+        "text": record["next"],
+        "template": "in {seconds:.0f} s, run {apply}",
+        "context": "",
+        "values": values,
+    }
+    error = error_from_json(
+        record | {"marks": ["failed", "a", mark, {"commands": {"redkeep apply": ["apply"]}}]}
+    )
+    assert (error.next, error.run) == ("in 2 s, run redkeep apply -f s.yaml", "redkeep apply -f s.yaml")
+
+
+def test_a_postponed_command_is_replaced_in_every_language(typed):
+    postponing = Postponing({"restore": {"id": "a"}}, None, repairs=False)
+    hint = tr("{apply}, then run the command again", apply=Run("drill")) + "; " + Run("status")
+    for text in (hint, hint[:]):
+        changed = postponing.text(text)
+        assert changed == "drill (once the restore has ended), then run the command again; redkeep status"
+        assert advised(changed) == "redkeep status"
+    assert not any(word in translated(postponing.text(hint), "zh") for word in ("once", "again"))
+
+
+def test_the_source_turns_no_command_into_a_plain_string():
+    def is_run(node):
+        return isinstance(node, ast.Call) and getattr(node.func, "id", "") in ("Run", "again")
+
+    def dissolves(node):
+        joins = isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "join"
+        return isinstance(node, ast.JoinedStr) or (joins and isinstance(node.func.value, ast.Constant))
+
+    assert [
+        f"{path.name}:{node.lineno}"
+        for path in Path(redkeep.__file__).parent.rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if dissolves(node) and any(map(is_run, ast.walk(node)))
+    ] == []
 
 
 def test_a_released_record_of_a_restore_names_the_deployment_that_has_it(typed):
@@ -176,10 +303,12 @@ def test_the_source_builds_only_real_commands_and_writes_none_by_hand():
 def test_no_command_about_a_deployment_is_made_at_import_time():
     program = """if True:
         import importlib, pkgutil, redkeep
+        from redkeep.model.advice import Run
+        make = Run.__new__
+        Run.__new__ = lambda cls, command, *words: print(command.split()[0]) or make(cls, command, *words)
         for module in pkgutil.walk_packages(redkeep.__path__, "redkeep."):
             if ".programs." not in module.name and "__main__" not in module.name:
                 importlib.import_module(module.name)
-        print(*(run.argv[1] for run in redkeep.model.advice._MADE.values()))
     """
     assert set(subprocess.check_output([sys.executable, "-c", program], text=True).split()) <= set(
         WITHOUT_FILE

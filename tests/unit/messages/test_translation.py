@@ -37,7 +37,7 @@ ENTRIES = {
 @pytest.fixture
 def chinese(monkeypatch):
     def forget():
-        for cached in (recognition._recognize, recognition._templates):
+        for cached in (recognition._match, recognition._templates):
             cached.cache_clear()
         messages.RECENT.clear()
 

@@ -9,8 +9,8 @@ from typing import get_args
 from tests.unit.planning.migrationmodel import World, events, facts, mended, request_of, run
 
 import redkeep
+from redkeep.messages.text import commands_of
 from redkeep.migrate.command import ACTIONS
-from redkeep.model.advice import commands_in
 from redkeep.planning.migration.facts import Found
 from redkeep.planning.migration.next import Goal, Request, Step, route, ways_out
 from redkeep.planning.migration.states import State, state_of
@@ -89,7 +89,7 @@ def test_the_advice_of_every_refusal_is_accepted():
 def test_the_advice_of_status_and_of_the_door_is_accepted():
     for world in worlds():
         seen = facts(world, Found())
-        for _, command in commands_in(f"{status_of(seen, running=False).line} {advice(seen)}"):
+        for _, command in commands_of(status_of(seen, running=False).line + " " + advice(seen)):
             if command.command == "migrate":
                 assert_accepted(world, request_of(command), seen)
 

@@ -13,7 +13,7 @@ from tests.unit.planning.migrationmodel import request_of
 
 import redkeep
 from redkeep.cli.commandline import NAMES
-from redkeep.model.advice import commands_in
+from redkeep.messages.text import commands_of
 from redkeep.planning.migration.facts import Facts
 from redkeep.planning.migration.next import refusal as planner_refusal
 from redkeep.planning.migration.record import Migration
@@ -92,7 +92,7 @@ def test_no_refusal_advises_a_command_that_is_refused() -> None:
     for command, requests, migration in itertools.product(GUARDS, STATES, MIGRATIONS):
         if refusal := blocked_by(command, requests, migration):
             refusals.append(refusal)
-            advised = [run for _, run in commands_in(refusal.next)]
+            advised = [run for _, run in commands_of(refusal.next)]
             assert advised, refusal
             for run in advised:
                 if run.command == "migrate":

@@ -160,7 +160,7 @@ def _has_begun(view: JobView) -> bool:
     return bool(view.state and view.state.get("begun"))
 
 
-def _command_of(deployment: Session, view: JobView) -> str:
+def _command_of(deployment: Session, view: JobView) -> Run:
     """Returns the command that repeats the restore of this leader."""
     return RestoreRequest.read(view.about, released="arguments").command(deployment.file)
 
@@ -205,6 +205,8 @@ async def follow_last(
                 error.what = tr("the restore was stopped before it changed a key")
                 if _has_begun(await leader.look()):
                     error.what = tr("the restore was stopped after it had begun to change keys")
+                else:
+                    command = command.conditional
                 error.next = tr("to restore: {command}", command=command)
             else:
                 emit(Note(tr("the command of this restore was: {command}", command=command)))

@@ -210,7 +210,7 @@ class Guards:
                 next=tr(
                     "give an ID or --at ({backup_list}). If you do not need their data: {backup_claim}",
                     backup_list=Run("backup list"),
-                    backup_claim=Run("backup claim"),
+                    backup_claim=Run("backup claim").conditional,
                 ),
             )
         if self.found.taken:

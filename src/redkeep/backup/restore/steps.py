@@ -294,7 +294,7 @@ async def _save_all_keys(plan: RestorePlan, place: Place, result: Restored, emit
             problem = error.what
         else:
             if backup.verified:
-                note = tr("to get them back: {restore}", restore=Run("restore", backup.id))
+                note = tr("to get them back: {restore}", restore=Run("restore", backup.id).conditional)
                 emit(Note(note))
                 return backup.id
             problem = tr("their backup could not be verified")

@@ -276,7 +276,7 @@ def _ask_applications() -> tuple[str, tuple[str, ...]]:
                 return _clients_at(networks), networks
         except UsageError as error:
             if any(map(str.isdigit, answer)):
-                err(wrapped(f"{error.what}; {error.next}"))
+                err(wrapped(error.what + "; " + error.next))
         err(tr("Please type addresses, private or public."))
 
 

@@ -266,11 +266,12 @@ def _text(result: MigrationResult, *, cluster: bool) -> str:
     else:
         lines.append(tr("There is no way back to the old server: it does not replicate from the new one."))
         lines.append(tr("Use it again, without new writes:   {abandon}", abandon=Run("migrate", "--abandon")))
-    return "\n".join(
+    return joined(
+        "\n",
         [
             *lines,
             tr("End the migration:                  {finish}", finish=Run("migrate", "--finish")),
-        ]
+        ],
     )
 
 

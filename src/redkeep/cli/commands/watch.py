@@ -21,7 +21,7 @@ from redkeep.cli.options import (
 )
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
 from redkeep.cli.running import ERRORS_FOUND, run
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
@@ -151,8 +151,8 @@ def watch(
         file, run(lambda approve, emit: deployments.describe(spec, file, approve))
     )
     result = run(lambda approve, emit: check_once(deployment))
-    details = (f"{f['subject']}: {f['text']}\n{f['next']}" for f in result.findings)
-    show(result, json, lambda _: wrapped_lines("\n".join([result.sentence, *details])))
+    details = (f["subject"] + ": " + f["text"] + "\n" + f["next"] for f in result.findings)
+    show(result, json, lambda _: wrapped_lines(joined("\n", [result.sentence, *details])))
     return ERRORS_FOUND if result.state == "error" else 0
 
 

@@ -121,7 +121,7 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
         )
     change = set_now(checkup, node, name, value)
     has_file = node.info.get("config_file") != ""  # without one, CONFIG REWRITE fails
-    line = f"{change} && {cli(checkup, node, 'CONFIG', 'REWRITE')}" if has_file else change
+    line = change + " && " + cli(checkup, node, "CONFIG", "REWRITE") if has_file else change
     if renamed or checkup.spec:
         return Command(line)  # ``check --fix`` cannot send a renamed CONFIG, and leaves managed servers alone
     setting = SettingCommand(line)

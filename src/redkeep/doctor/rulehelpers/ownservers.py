@@ -46,7 +46,7 @@ def setting_fix(node: Node, name: str, value: str) -> str | None:
 
 
 def remedy_fix(remedy: Remedy) -> tuple[str, Command]:
-    return f"{remedy.advice}:", Command(remedy.command)
+    return remedy.advice + ":", Command(remedy.command)
 
 
 def fit_to_deployment(checkup: Checkup, fix: Sequence[str]) -> tuple[str, ...]:
@@ -57,7 +57,7 @@ def fit_to_deployment(checkup: Checkup, fix: Sequence[str]) -> tuple[str, ...]:
         released = (
             ""
             if any(node.process for node in checkup.nodes)
-            else tr(" (after {release}: add --ssh USER@HOST)", release=Run("release"))
+            else tr(" (after {release}: add --ssh USER@HOST)", release=Run("release").conditional)
         )
         return (
             tr(

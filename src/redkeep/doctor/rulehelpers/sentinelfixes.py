@@ -67,7 +67,7 @@ def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[Node]) -> list[Co
 def remove_command(checkup: Checkup, sentinel: Node, name: str, primary: Node) -> Command:
     """Returns SENTINEL REMOVE. It runs only if ``monitor_fix`` will have the password for the new entry."""
     remove = cli(checkup, sentinel, "SENTINEL", "REMOVE", name)
-    return Command(f": {PASSWORD} && {remove}") if _needs_password(checkup, primary) else remove
+    return Command(f": {PASSWORD} && " + remove) if _needs_password(checkup, primary) else remove
 
 
 def _needs_password(checkup: Checkup, server: Node) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node, Visit
 from redkeep.model.finding import by_key, listed
@@ -103,7 +103,7 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
         parts.append(tr("start the server at {addresses}", addresses=listed(other)))
     if checkup.spec and not (restart and len(by_failure) == 1):
         parts.append(tr("{apply} starts stopped servers", apply=Run("apply")))
-    return "; ".join(parts)
+    return joined("; ", parts)
 
 
 def restart_command(checkup: Checkup, addresses: Iterable[Address]) -> str:

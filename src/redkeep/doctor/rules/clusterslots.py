@@ -191,7 +191,9 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
             Run("check", entry_node.address, "RESTARTED:PORT", "..."),
         )
     node = max(restarted, key=lambda n: n.keys)
-    add_slots = f"sed 's/^/CLUSTER ADDSLOTS /' | {cli(checkup, node, '--pipe')} 2>&1 | grep -v 'already busy'"
+    add_slots = (
+        "sed 's/^/CLUSTER ADDSLOTS /' | " + cli(checkup, node, "--pipe") + " 2>&1 | grep -v 'already busy'"
+    )
     return (
         tr(
             "{node} has {keys} keys. If another server or a backup has more of this shard, use that data first. "
@@ -199,7 +201,7 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
             node=node,
             keys=node.keys,
         ),
-        *(Command(f"seq {part.first} {part.last} | {add_slots}") for part in to_ranges(slots)),
+        *(Command(f"seq {part.first} {part.last} | " + add_slots) for part in to_ranges(slots)),
         # these replicas are empty, and a replica cannot forget its primary
         *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.members_by_id.get(i, [])),
         *forget_commands(checkup, entry_node, shard),

@@ -231,7 +231,7 @@ def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> 
             advice=start_advice(checkup, addresses),
             host=host,
         ),
-        Run("apply", "--lost", host),
+        Run("apply", "--lost", host).conditional,
     )
 
 
@@ -364,7 +364,7 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
             lost = tr(
                 "if host {host} is lost for good, remove or replace it in the deployment file, and run {apply}",
                 host=node.host,
-                apply=Run("apply", "--lost", node.host),
+                apply=Run("apply", "--lost", node.host).conditional,
             )
             return why, (
                 tr("{start}. Or, if that takes too long:", start=start),

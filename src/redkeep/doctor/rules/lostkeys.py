@@ -72,7 +72,7 @@ def _flush_fix(checkup: Checkup, node: Node, *, known: bool) -> Fix:
             tr(
                 "if you need the keys, restore a backup ({restore}). To deny flushes to applications, write "
                 "`application: {{deny: [flushall, flushdb]}}` into the deployment file, then run {apply}",
-                restore=Run("restore"),
+                restore=Run("restore").conditional,
                 apply=Run("apply"),
             ),
             Run("backup list"),

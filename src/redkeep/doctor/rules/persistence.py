@@ -135,7 +135,7 @@ def _restart_with_data_commands(
     return (
         *snapshot_caveat(node),
         cli(checkup, node, "CLIENT", "PAUSE", "30000", "WRITE"),
-        Command(f"{cli(checkup, node, '--rdb', '-')} | {on_host(checkup, node, in_subshell)}"),
+        Command(cli(checkup, node, "--rdb", "-") + " | " + on_host(checkup, node, in_subshell)),
     )
 
 

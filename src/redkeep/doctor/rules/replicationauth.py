@@ -95,7 +95,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: LoginRefusal) -> Fix
         if login and (login.user or "default") != user:
             fix.append(set_now(checkup, node, "masteruser", user))
         save = cli(checkup, node, "CONFIG", "REWRITE")
-        fix.append(Command(f"{_set_password_from_env(checkup, node, 'masterauth')} && {save}"))
+        fix.append(Command(_set_password_from_env(checkup, node, "masterauth") + " && " + save))
     return fix
 
 
@@ -173,7 +173,7 @@ def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) ->
     """Returns commands that give the primary's new password to its replicas and Sentinels."""
     login, set_old = replication_login(primary), tr("first put the old password into the shell variable OLD")
     if login and login.password not in ("", primary.setting("requirepass")):
-        set_old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
+        set_old = Command("OLD=$(" + cli(checkup, primary, "CONFIG", "GET", "masterauth") + " | tail -1)")
     fix = [
         tr("give the replicas the new password too. Applications that read from replicas will need it:"),
         set_old,

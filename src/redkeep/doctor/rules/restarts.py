@@ -96,9 +96,11 @@ def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
     # run CONFIG REWRITE only after the AOF is complete; otherwise a restart could find no data
     aof_done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
     commands = [
-        f"{set_now(checkup, node, 'appendonly', 'yes')} && "
-        f"until [ $({cli(checkup, node, 'INFO', 'persistence')} | grep -cE '{aof_done}') = 3 ]; do sleep 1; done && "
-        f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
+        set_now(checkup, node, "appendonly", "yes")
+        + " && until [ $("
+        + cli(checkup, node, "INFO", "persistence")
+        + f" | grep -cE '{aof_done}') = 3 ]; do sleep 1; done && "
+        + cli(checkup, node, "CONFIG", "REWRITE")
         for node in nodes
     ]
     return *map(Command, commands), tr("or {advice}", advice=delay_advice)

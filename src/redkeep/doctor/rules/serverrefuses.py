@@ -74,7 +74,7 @@ _ERROR_MEANINGS = {
 def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
     promotion_fix = replace_primary_fix(checkup, node)
     if reply.startswith("LOADING"):
-        show_eta = Command(f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta")
+        show_eta = Command(cli(checkup, node, "INFO", "persistence") + " | grep loading_eta")
         if not promotion_fix:
             return tr("wait; this shows how many seconds are left:"), show_eta
         return (
@@ -107,7 +107,7 @@ def _busy_fix(checkup: Checkup, node: Node, reply: str, promotion_fix: Sequence[
                 "stop the script. If it has written data, the reply is UNKILLABLE, and the server must restart. Writes "
                 "that are neither on a replica nor on disk are then lost:"
             ),
-            Command(f"if {kill} | grep UNKILLABLE; then"),
+            Command("if " + kill + " | grep UNKILLABLE; then"),
             cli(checkup, node, "SHUTDOWN", "NOSAVE"),
             Command(Run("apply") + "; fi"),
         )
@@ -118,7 +118,7 @@ def _busy_fix(checkup: Checkup, node: Node, reply: str, promotion_fix: Sequence[
         tr(
             "stop the script. If it has written data, the reply is UNKILLABLE, and these commands promote a replica:"
         ),
-        Command(f"if {kill} | grep UNKILLABLE; then"),
+        Command("if " + kill + " | grep UNKILLABLE; then"),
         *(line for line in promotion_fix if isinstance(line, Command)),
         Command("fi"),
         *(line for line in promotion_fix if not isinstance(line, Command)),

@@ -70,7 +70,7 @@ async def check_still_primary(sides: Sides) -> None:
                 if finds_primary
                 else tr(
                     "make it the primary again; or run {cancel}, and migrate from its primary",
-                    cancel=Run("migrate", "--cancel"),
+                    cancel=Run("migrate", "--cancel").conditional,
                 ),
             )
 

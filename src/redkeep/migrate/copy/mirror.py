@@ -170,7 +170,7 @@ class Mirror:
                 next=tr(
                     "to keep the copy and make it the primary: {finish}. To go on with what the old server has "
                     "now, add --accept-loss",
-                    finish=Run("migrate", "--finish"),
+                    finish=Run("migrate", "--finish").conditional,
                 ),
             )
         self._emit(Note(tr("All keys are compared again, because {reason}.", reason=missed)))

@@ -176,7 +176,7 @@ async def explain(sides: Sides, error: SyncFailed) -> None:
         word in logged for word in ("Can't handle", "rite error", "temp file")
     ):
         error.where = logged
-        error.next += f". {by_copy}"
+        error.next += ". " + by_copy
     else:
         error.what += tr(
             ": most likely, the writes during the copy exceed the old server's {name} ({limit})",

@@ -136,4 +136,4 @@ async def send_to_old_replicas(sides: Sides, keys: list[tuple[int, bytes]]) -> N
 
 
 def _way_out() -> str:
-    return tr("or stay with the deployment: {finish}", finish=Run("migrate", "--finish"))
+    return tr("or stay with the deployment: {finish}", finish=Run("migrate", "--finish").conditional)

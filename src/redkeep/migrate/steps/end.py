@@ -197,6 +197,6 @@ def _warn_about_hosts(sides: Sides) -> None:
             "back, run {apply}. If they are lost, replace them in the deployment file, then: {command}",
             hosts=", ".join(missing),
             apply=Run("apply"),
-            command=Run("apply", *for_each("--lost", missing)),
+            command=Run("apply", *for_each("--lost", missing)).conditional,
         )
         sides.emit(Note(warning))

@@ -57,7 +57,7 @@ async def stand_in_front(sides: Sides) -> None:
     if not deployment.proxies.recorded:
         text = tr(
             "the endpoint is not set up. To use it for the old server: {cancel}, then {apply}",
-            cancel=Run("migrate", "--cancel"),
+            cancel=Run("migrate", "--cancel").conditional,
             apply=Run("apply"),
         )
     elif not (text := why_not_in_front(sides)):
@@ -122,7 +122,7 @@ async def _password_problem(sides: Sides) -> str:
         "the old server and the deployment have different passwords for applications, so --cut-over needs their restart. "
         "To avoid that, run {cancel}, write `passwords: {{app: {{env: OLD_PASSWORD}}}}` (or `auth: none` if "
         "there is none) into the deployment file, run {apply}, and start again",
-        cancel=Run("migrate", "--cancel"),
+        cancel=Run("migrate", "--cancel").conditional,
         apply=Run("apply"),
     )
 

@@ -15,6 +15,7 @@ import yaml
 from redkeep.errors import SpecError
 from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
+from redkeep.messages.text import concatenated, split_at_commands
 from redkeep.model.typedtext import QUOTES, plain
 from redkeep.model.values import Value
 
@@ -90,7 +91,10 @@ def _one_line(text: str) -> str:
     """Makes text from the file safe for a message: replaces control characters and limits the length."""
     if text.isprintable() and len(text) <= _MAX_MESSAGE:
         return text
-    clean = "".join(char if char.isprintable() else "?" for char in text)
+    clean = concatenated(
+        piece if piece.isprintable() else "".join(char if char.isprintable() else "?" for char in piece)
+        for piece in split_at_commands(text)
+    )
     return recognized(clean if len(clean) <= _MAX_MESSAGE else clean[:_MAX_MESSAGE] + "...")
 
 

@@ -44,13 +44,13 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
                         "the servers of {deployment} on this host were released ({release}), and their passwords "
                         "are not on this computer",
                         deployment=wanted.name,
-                        release=Run("release"),
+                        release=Run("release").conditional,
                     ),
                     where=f"{host}: {unknown}",
                     next=tr(
                         "copy the deployment file and the folder .redkeep from the computer that ran {release}, "
                         "then {apply}. Do not move the data: these servers use it",
-                        release=Run("release"),
+                        release=Run("release").conditional,
                         apply=Run("apply"),
                     ),
                 )

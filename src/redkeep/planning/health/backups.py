@@ -61,7 +61,7 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
         (tr("the backed-up writes are verified"), unverified_writes(times, now), log),
     ):
         yield Condition.unless(
-            problem and f"{problem}. {advice}: {command}", "backups", title, command=command
+            problem and problem + ". " + advice + ": " + command, "backups", title, command=command
         )
 
 
@@ -82,7 +82,7 @@ def _restart(node_ahead: str) -> tuple[str, Run]:
 def last_backup_condition(times: BackupTimes) -> Condition:
     problem = tr("the last backup failed on {problem}", problem=times.problem)
     advice, command = _restart(times.node_ahead) if times.node_ahead else (_TAKE_ONE, Run("backup now"))
-    text = times.problem and f"{problem}. {advice}: {command}"
+    text = times.problem and problem + ". " + advice + ": " + command
     return Condition.unless(text, "backups", tr("the last backup succeeded"), command=command)
 
 

@@ -31,7 +31,7 @@ def host_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
             if node.name not in observed.views or node.name in observed.adopted:
                 continue
             if disk := missing_disk(node, observed):
-                text = f"{node.name}: {missing_disk_text(node, disk)}"
+                text = f"{node.name}: " + missing_disk_text(node, disk)
                 yield Condition("deployment", tr("every node has its data folder"), "no", text, Run("apply"))
             elif has_lost_its_files(node, observed):
                 text = lost_files_text(node)
@@ -59,7 +59,9 @@ def open_port_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
             )
             yield Condition("deployment", title, "unknown", text)
     for ban in ban_findings(desired, observed):
-        yield Condition("deployment", title, "no", f"{ban.subject}: {ban.evidence}: {ban.fix}", Run("apply"))
+        yield Condition(
+            "deployment", title, "no", f"{ban.subject}: " + ban.evidence + ": " + ban.fix, Run("apply")
+        )
 
 
 def backup_setup_problem(desired: Desired, observed: Observed) -> str:

@@ -67,7 +67,7 @@ def _why_silent(node: DesiredNode, view: Unreachable, observed: Observed) -> tup
     if isinstance(observed.hosts.get(node.host), Unreachable):
         return "unknown", tr(": the host cannot be reached. {advice}", advice=for_the_fix()), Run("check")
     if disk := missing_disk(node, observed):
-        return "no", f": {missing_disk_text(node, disk)}", Run("apply")
+        return "no", ": " + missing_disk_text(node, disk), Run("apply")
     if view.client_counts:
         top = describe_top_client(view)
         return (
@@ -77,12 +77,12 @@ def _why_silent(node: DesiredNode, view: Unreachable, observed: Observed) -> tup
             ),
             Run("apply"),
         )
-    return "no", f": {view.reason}. {for_the_fix()}", Run("check")
+    return "no", ": " + view.reason + ". " + for_the_fix(), Run("check")
 
 
 def _cluster_conditions(servers: dict[str, NodeView]) -> Iterator[Condition]:
     def condition(name: str, problem: str) -> Condition:
-        return Condition.unless(problem and f"{problem}. {for_the_fix()}", "nodes", name)
+        return Condition.unless(problem and problem + ". " + for_the_fix(), "nodes", name)
 
     views = {n: v.cluster for n, v in servers.items() if v.cluster}
     failing = listed(n for n in servers if n not in views or not views[n].state_ok)

@@ -28,7 +28,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
 
     def condition(name: str, problem: str, command: str = Run("check")) -> Condition:
         fix = for_the_fix() if command == Run("check") else tr("To repair that: {command}", command=command)
-        return Condition.unless(problem and f"{problem}. {fix}", "failover", name, command=command)
+        return Condition.unless(problem and problem + ". " + fix, "failover", name, command=command)
 
     if not desired.sentinels:
         return
@@ -125,7 +125,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
             "failover",
             tr("enough Sentinels can vote"),
             "no" if all_seen else "unknown",
-            f"{text}. {for_the_fix()}",
+            text + ". " + for_the_fix(),
         )
 
 

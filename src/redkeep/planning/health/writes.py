@@ -27,7 +27,7 @@ def write_conditions(
         else tr("no primary answers")
     )
     yield Condition.unless(
-        "" if is_writable(desired, observed) else f"{problem}. {for_the_fix()}",
+        "" if is_writable(desired, observed) else problem + ". " + for_the_fix(),
         "writes",
         tr("every key has a primary"),
         "no" if len(observed.facts) == len(observed.hosts) else "unknown",
@@ -78,7 +78,7 @@ def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str,
             setting=_MIN_REPLICAS,
             command=Run("apply"),
         ), Run("apply")
-    return f"{problem}. {for_the_fix()}", Run("check")
+    return problem + ". " + for_the_fix(), Run("check")
 
 
 def limit_conditions(observed: Observed, known: Iterable[Condition] = ()) -> Iterator[Condition]:

@@ -54,11 +54,17 @@ _REMEDIES: dict[Reason, str] = {
     ),
     "no-effect": tr("repeat the command"),
 }
+#: States, each with the goal that has led to it.
+_CONTINUATIONS = (("cancelling", "cancel"), ("abandoning", "abandon"), ("abandoned", "abandon"))
 
 
-def command_of(request: Request, facts: Facts) -> Run:
+def command_of(request: Request, facts: Facts, wish: Goal | None = None) -> Run:
+    """A command that gives up keys is conditional, unless the user has chosen it: as ``wish``, or before an interruption."""
     word = facts.migration.source if request.goal == "start" else f"--{request.goal}"
-    return Run("migrate", word, *["--accept-loss"] * request.accept_loss)
+    run = Run("migrate", word, *["--accept-loss"] * request.accept_loss)
+    gives_up = request.goal in ("cancel", "abandon") or (request.goal == "finish" and facts.found.late_writes)
+    is_chosen = request.goal == wish or (state_of(facts), request.goal) in _CONTINUATIONS
+    return run.conditional if request.accept_loss or (gives_up and not is_chosen) else run
 
 
 def advice(facts: Facts, wish: Goal | None = None, first: str = "") -> str:
@@ -68,12 +74,12 @@ def advice(facts: Facts, wish: Goal | None = None, first: str = "") -> str:
         effects["finish"] = tr(
             "to go on with the deployment, and give up the writes that it lacks: {command}"
         )
-    lines = [effects[way.goal].format(command=command_of(way, facts)) for way in ways_out(facts, wish)]
+    lines = [effects[way.goal].format(command=command_of(way, facts, wish)) for way in ways_out(facts, wish)]
     if facts.missing and not lines:
         lines = [
             tr(
                 "if the hosts are lost for good, remove the deployment, and begin again: {destroy}",
-                destroy=Run("destroy"),
+                destroy=Run("destroy").conditional,
             )
         ]
     if state_of(facts) == "source-replaced":

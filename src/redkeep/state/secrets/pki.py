@@ -223,7 +223,7 @@ class Pki:
                 next=tr(
                     "copy the folder .redkeep from the computer that created the deployment. Or, with the "
                     "deployment file that was applied last: {rotate}, then {rotate_finish}",
-                    rotate=Run("rotate", "ca"),
+                    rotate=Run("rotate", "ca").conditional,
                     rotate_finish=Run("rotate", "--finish"),
                 ),
             )

@@ -316,7 +316,7 @@ def _notes(
             "{host} got its servers from another computer, and was not contacted: this file might be an older "
             "copy. To keep those servers, get the current file. To remove them: {apply}",
             host=host,
-            apply=Run("apply", "--remove", host),
+            apply=Run("apply", "--remove", host).conditional,
         )
     yield from unreachable_host_notes(state.desired, observed, unconfirmed)
     yield from proxy_notes(state.desired, observed)

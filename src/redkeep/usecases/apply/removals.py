@@ -46,7 +46,7 @@ def check_removals(deployment: Session, state: State) -> None:
         + (f" ({details})" if details else ""),
         next=tr(
             "to keep them, get the current file. To remove them: {apply}",
-            apply=Run("apply", *for_each("--remove", hosts)),
+            apply=Run("apply", *for_each("--remove", hosts)).conditional,
         ),
     )
 

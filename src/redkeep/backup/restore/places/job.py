@@ -311,7 +311,9 @@ class _Hosts:
 
     def _end_if_cancelled(self) -> None:
         if not self._state["begun"] and self._context.told("cancel"):
-            raise JobStopped(tr("the restore was cancelled; nothing was changed"), next=Run("restore"))
+            raise JobStopped(
+                tr("the restore was cancelled; nothing was changed"), next=Run("restore").conditional
+            )
 
     async def examine(self) -> Examination:
         # Files might be what has interrupted an earlier run. So the next one copies the keys, if the hosts can.

@@ -14,6 +14,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.messages.columns import left, width
 from redkeep.messages.language import ENGLISH, language
 from redkeep.messages.recognition import recognized
+from redkeep.messages.text import concatenated, split_at_commands
 from redkeep.messages.translation import translated
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import shorten
@@ -36,14 +37,19 @@ def paragraphs(parts: Iterable[str]) -> str:
     """Joins paragraphs and wraps them at 80 columns. Commands are not wrapped, so that they can be copied."""
     lines = []
     letter = r"\S" if language() == ENGLISH else "[!-~]"  # Chinese has no spaces between words
-    for line in "\n\n".join(map(translated, filter(None, parts))).splitlines():
+    for line in concatenated(map(translated, filter(None, parts)), "\n\n").splitlines():
         text = line.lstrip()
         indent = " " * (len(line) - len(text))
         is_command = text.startswith(("redkeep ", "--also ", "mariadb", "psql "))
         # Shorten container IDs to shell globs, and other long words to their start and end.
-        text = re.sub(r"(?<=/)([0-9a-f]{12})[0-9a-f]{52}\b", r"\1*", text)
         half = (WIDTH - len(indent) - 3) // 2
-        text = re.sub(rf"({letter}{{{half}}}){letter}{{4,}}({letter}{{{half}}})", r"\1...\2", text)
+        pieces = split_at_commands(text)
+        for index in range(0, len(pieces), 2):
+            piece = re.sub(r"(?<=/)([0-9a-f]{12})[0-9a-f]{52}\b", r"\1*", pieces[index])
+            pieces[index] = re.sub(
+                rf"({letter}{{{half}}}){letter}{{4,}}({letter}{{{half}}})", r"\1...\2", piece
+            )
+        text = concatenated(pieces)
         lines.append(line if is_command else wrapped(text, indent, indent))
     return "\n".join(lines)
 
@@ -195,7 +201,7 @@ def _section(title: str, rows: list[list[str]]) -> str:
         if width(first) > columns:
             lines.append(f"  {first}")
             start = indent = " " * 6
-        lines.append(wrapped("  ".join(filter(None, rest)), start, indent))
+        lines.append(wrapped(concatenated(filter(None, rest), "  "), start, indent))
     if len(rows) > _MAX_ROWS:
         lines.append(tr("  and {count} more, in --json", count=len(rows) - _MAX_ROWS))
     return "\n".join(lines)
