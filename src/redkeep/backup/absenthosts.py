@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from redkeep.backup.restore.fill.loading import HOLDS
 from redkeep.errors import RefusedError
 from redkeep.hosts.base import Host
-from redkeep.hostscripts import script
+from redkeep.hostscripts import LAUNCHER, script
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.files import RemoteFile
@@ -18,7 +18,6 @@ from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import GateSettings, gate_env, shell_variables
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.hostfiles.units import LAUNCHER
 from redkeep.planning.switchover import is_primary
 from redkeep.run.session import Session
 

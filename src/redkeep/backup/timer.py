@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 
+from redkeep.hostscripts import LAUNCHER
 from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.hostfiles.units import LAUNCHER
 
 _FOLDER = "/etc/systemd/system"
 #: Subcommand of backup/main.sh -> (suffix of the unit's name, systemd schedule).

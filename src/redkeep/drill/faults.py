@@ -10,9 +10,9 @@ import ipaddress
 import shlex
 from collections.abc import Iterable, Sequence
 
+from redkeep.hosts.detach import detached
 from redkeep.hostscripts import invocation, script
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.units import LAUNCHER, SYSTEMD_RUN
 
 #: The undo timer on the host fires this number of seconds after the planned end of the fault.
 GRACE_S = 15
@@ -34,15 +34,10 @@ def cause_script(fault: FaultScripts, *, name: str, seconds: float, systemd: boo
     record = f'{{ echo "$(date +%s) {int(seconds)}" >>{shlex.quote(folder)}/drills; }} 2>/dev/null || true'
     if not fault.undo:
         return f"set -e\n{fault.cause}\n{record}"
-    wait = int(seconds) + GRACE_S
-    if systemd:
-        timer = (
-            f"{SYSTEMD_RUN} --unit={name} --on-active={wait} --timer-property=AccuracySec=100ms "
-            f"{LAUNCHER} sh -c {shlex.quote(fault.undo)}"
-        )
-    else:
-        inner = f"sleep {wait}\n{fault.undo}\nrm -f {_pid_file(folder, name)}"
-        timer = f"setsid sh -c {shlex.quote(inner)} </dev/null >/dev/null 2>&1 &\necho $! >{_pid_file(folder, name)}"
+    undo = fault.undo if systemd else f"{fault.undo}\nrm -f {_pid_file(folder, name)}"
+    timer = detached("sh", "-c", undo, systemd=systemd, unit=name, delay_s=int(seconds) + GRACE_S)
+    if not systemd:
+        timer += f"\necho $! >{_pid_file(folder, name)}"
     return f"set -e\n{timer}\n{fault.cause}\n{record}"
 
 

@@ -28,6 +28,11 @@ from importlib.resources import files
 _FOLDER = files(__name__)
 _INCLUDE = re.compile(r"^#include ([\w/]+)\.sh\n", re.MULTILINE)
 
+#: Every command of a unit starts through this program, for SELinux's targeted policy. There, systemd may not run files
+#: in /var/lib. It would confine the packaged server to the package's folders and ports, and nft to the files in /etc.
+#: A program in /usr/bin runs as unconfined_service_t, and so does everything that it starts.
+LAUNCHER = "/usr/bin/env"
+
 
 @cache
 def script(name: str) -> str:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from redkeep.hosts.base import Host
+from redkeep.hosts.detach import detached
 from redkeep.hostscripts import script
 from redkeep.keys.primaries import (
     Primaries,
@@ -177,9 +178,8 @@ class Sides(OldSide):
         await self.new_host.write(
             [RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()]
         )
-        await self.new_host.run(
-            f"cd {shlex.quote(folder)} && setsid -f bash ./{name} {argument} </dev/null >/dev/null 2>&1"
-        )
+        start = detached("bash", f"./{name}", *filter(None, [argument]))
+        await self.new_host.run(f"cd {shlex.quote(folder)} || exit\n{start}")
 
     def context(self) -> Context:
         """Returns the context in which the steps of a plan run (``run/steps``)."""

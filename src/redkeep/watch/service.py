@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
+from redkeep.hostscripts import LAUNCHER
 from redkeep.messages import tr
 from redkeep.model.files import RemoteFile
 from redkeep.state.localstate import LocalState
@@ -56,7 +57,6 @@ def _files(
 
     The service runs as the user who owns the local state (``.redkeep/``), because that user has the SSH keys.
     """
-    from redkeep.planning.hostfiles.units import LAUNCHER  # needs pydantic, which a running watch does not
     from redkeep.state.secrets.passwords import password_from_environment
 
     file, arguments = deployment.file, deployment.arguments

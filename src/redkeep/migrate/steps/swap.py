@@ -10,6 +10,7 @@ import time
 from dataclasses import replace
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
+from redkeep.hosts.detach import detached
 from redkeep.hostscripts import script
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -305,9 +306,7 @@ async def _swap_roles(sides: Sides, *, back: bool, skipped: str = "") -> int:
         if not await is_primary(sides.old if back else sides.new):  # applications could not follow the swap
             await _keep_roles(sides, back=back)
             raise
-    result = await sides.new_host.run(
-        f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT_S
-    )
+    result = await sides.new_host.run(f"exec {detached(path, wait=True)}", stdin=stdin, timeout=_TIMEOUT_S)
     outcome, _, rest = result.stdout.strip().partition(" ")
     if outcome == "moved":
         return int(rest)

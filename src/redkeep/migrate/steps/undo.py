@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Sequence
 
 from redkeep.errors import RefusedError
@@ -28,7 +27,7 @@ async def undo_on_new_if_interrupted(sides: Sides, command: Sequence[str]) -> No
 
 async def _start(sides: Sides, steps: Iterable[UndoStep], login: dict[str, str]) -> None:
     lines = "\n".join(f"{host},{port} {' '.join(command)}" for (host, port), command in steps)
-    lock = shlex.quote(f"{sides.deployment.layout.base}/{OPERATOR_LOCK}")
+    lock = f"{sides.deployment.layout.base}/{OPERATOR_LOCK}"
     await sides.start_script("unfence", {**login, "STEPS": lines}, lock)
 
 

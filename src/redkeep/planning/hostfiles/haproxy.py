@@ -13,6 +13,7 @@ import hmac
 from collections.abc import Iterator, Sequence
 from dataclasses import field
 
+from redkeep.hostscripts import LAUNCHER
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.files import RemoteFile
@@ -21,7 +22,7 @@ from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ENDPOINT, Secrets, digest, endpoint_rule
 from redkeep.planning.hostfiles.layout import ProxyLayout
-from redkeep.planning.hostfiles.units import DENIED_CALLS, LAUNCHER, OPEN_FILES
+from redkeep.planning.hostfiles.units import DENIED_CALLS, OPEN_FILES
 
 #: At this address and the endpoint's port, the proxy reports its state over HTTP. So it needs no second port.
 STATE_ADDRESS = "127.0.0.2"

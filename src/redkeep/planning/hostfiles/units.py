@@ -4,17 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from redkeep.hostscripts import LAUNCHER
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles import iptables
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
-
-#: Every command of a unit starts through this program, for SELinux's targeted policy. There, systemd may not run files
-#: in /var/lib. It would confine the packaged server to the package's folders and ports, and nft to the files in /etc.
-#: A program in /usr/bin runs as unconfined_service_t, and so does everything that it starts.
-LAUNCHER = "/usr/bin/env"
-
-#: Shell text that starts a command as a transient unit. Not every systemd-run can forget failed units (--collect).
-SYSTEMD_RUN = "systemd-run --quiet $(systemd-run --help | grep -ow -e --collect)"
 
 #: The first systemd with all that our units use: ``ExecStartPre=+``, ``ProtectSystem=strict`` and ``$SERVICE_RESULT``.
 FULL_SYSTEMD = 232

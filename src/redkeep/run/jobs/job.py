@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import HostError, LockedError, RedkeepError
 from redkeep.hosts.base import Host
+from redkeep.hosts.detach import systemd_run
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.install import runtime
@@ -25,7 +26,6 @@ from redkeep.model.formats import MALFORMED
 from redkeep.model.lockholder import job_line
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.hostfiles.units import SYSTEMD_RUN
 from redkeep.run.jobs.records import JOB, JobDied, error_from_json
 from redkeep.run.jobs.texts import with_marks
 
@@ -112,7 +112,7 @@ class Job(Value):
             HAS_ABOUT=about is not None,
             PYTHON=python.program,
             MODULES=python.modules,
-            LAUNCH=f"{SYSTEMD_RUN} --unit {unit}" if deployment.systemd else "",
+            LAUNCH=systemd_run(unit) if deployment.systemd else "",
         )
         lines = "".join(json.dumps(line) + "\n" for line in (JOB.numbered({"id": id_, "about": about}), call))
         result = await self.host.run(script, stdin=lines.encode(), timeout=120, check=False)

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from redkeep.errors import EngineError, ReplyError, WireError
+from redkeep.hosts.detach import detached
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
@@ -25,7 +26,6 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
-from redkeep.planning.hostfiles.units import LAUNCHER, SYSTEMD_RUN
 from redkeep.planning.provision import is_started
 from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.run.context import Context
@@ -49,8 +49,6 @@ FIRST_SYNC_LIMIT = 20.0
 _COPIES_LIMIT = 30.0
 #: Seconds after which the user is told what a start waits for.
 _SILENT_WAIT = 5.0
-#: Runs a command in the background, so that it continues after Redkeep exits.
-_DETACHED = "setsid {} </dev/null >/dev/null 2>&1 &"
 #: What supervise.sh and logs/exited.sh say when a server has exited.
 _EXITED = "the server ended with status"
 #: Log messages of a server that exits at startup.
@@ -106,16 +104,14 @@ async def launch(context: Context, node: DesiredNode) -> None:
     """Starts the node, without waiting for it."""
     host, unit = context.host(node.host), node.paths.unit
     if not context.fleet.systemd:
-        command = shlex.join([context.fleet.layout.supervise, node.paths.folder, *node.command])
-        await host.run(_DETACHED.format(command), root=False)
+        await host.run(detached(context.fleet.layout.supervise, node.paths.folder, *node.command), root=False)
         return
     await host.run(invocation("nodes/start", unit))
 
 
 async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
     """Runs ``gate/main.sh OPTION`` in the background, for a running server. The script continues if Redkeep exits."""
-    command = shlex.join([context.fleet.layout.gate, option, node.paths.folder])
-    script = f"{SYSTEMD_RUN} {LAUNCHER} {command}" if context.fleet.systemd else _DETACHED.format(command)
+    script = detached(context.fleet.layout.gate, option, node.paths.folder, systemd=context.fleet.systemd)
     await context.host(node.host).run(script, root=context.fleet.systemd)
 
 

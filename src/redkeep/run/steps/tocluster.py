@@ -6,6 +6,7 @@ import shlex
 from dataclasses import replace
 
 from redkeep.errors import EngineError
+from redkeep.hosts.detach import detached
 from redkeep.hostscripts import script
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -145,7 +146,7 @@ async def take_slots(context: Context, step: Step) -> None:
     path = f"{fleet.layout.base}/bin/cutover"
     await host.write([RemoteFile(path, script("migrate/cutover").encode(), 0o755)])
     result = await host.run(
-        f"setsid --wait {shlex.quote(path)}; rm -f {shlex.quote(path)}",
+        f"{detached(path, wait=True)}; rm -f {shlex.quote(path)}",
         stdin=shell_variables(values).encode(),
         timeout=60,
     )
