@@ -141,7 +141,7 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
                     "{cost}. To accept that, and end the outage",
                     cost=promotion_cost(replica.name, view, primary.name),
                 ),
-                Run("promote", replica.name).conditional,
+                Run("promote", replica.name),
             ),
         )
 
