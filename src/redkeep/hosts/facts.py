@@ -184,6 +184,8 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         identity="".join(parts["identity"][:1]),
         lock_holder="".join(parts["operator"][:1]),
         started_folders=frozenset(parts["started"]) | {n for n, place in places.items() if not place.mounted},
+        blank_folders=frozenset(name for kind, name in _words(parts["contents"], 2) if kind == "blank"),
+        used_folders=frozenset(name for kind, name in _words(parts["contents"], 2) if kind == "used"),
         saved_primaries=_configured_primaries(parts),
         awaiting_majority=frozenset(line.split("/")[-3] for line in parts["waiting"]),
         unknown_files=tuple(parts["unknownfiles"]),

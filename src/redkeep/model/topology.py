@@ -237,6 +237,10 @@ class HostFacts(Value):
     lock_holder: str = ""
     #: the node folders (``6379``, ``sentinel-26379``) whose nodes have been started at least once
     started_folders: frozenset[str] = frozenset()
+    #: the node folders whose data folder has neither data nor a record of a start
+    blank_folders: frozenset[str] = frozenset()
+    #: those that have one of them. A data folder that cannot be read is in neither set.
+    used_folders: frozenset[str] = frozenset()
     #: node folder -> "ADDRESS PORT" that the server will replicate from after its next start; empty for a primary
     saved_primaries: Mapping[str, str] = field(default_factory=dict)
     unknown_files: tuple[str, ...] = ()  # files in the data folders of nodes that were never started

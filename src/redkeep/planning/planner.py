@@ -9,6 +9,7 @@ from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
+from redkeep.planning.emptyprimary import successor_steps
 from redkeep.planning.endpoint import proxy_steps
 from redkeep.planning.growth.tls import tls_steps, urgent_steps
 from redkeep.planning.growth.tocluster import conversion_steps, is_converting
@@ -39,6 +40,10 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
 
 def plan(desired: Desired, observed: Observed) -> Plan:
     """Returns the remaining steps. If they are interrupted at any point, planning again returns the rest."""
+    return Plan.of([*successor_steps(desired, observed), *_plan(desired, observed)])
+
+
+def _plan(desired: Desired, observed: Observed) -> Plan:
     steps = [*close_connection_steps(desired, observed)]
     steps += provision_steps(desired, observed)
     steps += firewall_steps(desired, observed)

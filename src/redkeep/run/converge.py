@@ -24,6 +24,7 @@ from redkeep.tasks import raise_first_error
 #: Stages whose steps run one at a time, with a new observation after each.
 ONE_BY_ONE = frozenset(
     {"convert", "twins", "tls", "restart", "in-turn", "switchover", "reset", "persistence", "rewrite"}
+    | {"successor"}
 )
 #: Maximum number of concurrent steps, so that a large deployment does not overload the operator's computer.
 MAX_PARALLEL = 64

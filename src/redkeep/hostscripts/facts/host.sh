@@ -74,6 +74,12 @@ echo @present; for f; do [ -e "$f" ] && echo "$f"; done
 echo @started; for d in "$BASE"/*/data; do
     if [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ]; then n=${d%/data}; echo "${n##*/}"; fi
 done
+echo @contents; for d in "$BASE"/*/data; do # "blank" is what gate/main.sh calls the first start
+    n=${d%/data}
+    if [ -e "$d/gate.boot" ] || [ -e "$d/dump.rdb" ] || [ -e "$d/appendonlydir" ] || [ -e "$d/appendonly.aof" ]; then
+        echo "used ${n##*/}"
+    elif [ -x "$d" ]; then echo "blank ${n##*/}"; fi
+done
 echo @replicaof; as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
 echo @sentinels; as_user "$SERVER_USER" grep -saE '^sentinel (auth-|sentinel-|announce-|rename-command)' /dev/null \
     "$BASE"/*/data/sentinel.conf

@@ -11,6 +11,7 @@ from redkeep.model.plan import Step
 from redkeep.run.context import Context
 from redkeep.run.steps import (
     cluster,
+    emptyprimary,
     hostfirewall,
     maxclients,
     persistence,
@@ -53,6 +54,8 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "replicate": replication.replicate,
     "forget": cluster.forget,
     "promote": replication.promote,
+    "start-survivor": emptyprimary.start_survivor,
+    "replace-primary": emptyprimary.replace_primary,
     "start-anyway": replication.start_anyway,
     "save-role": replication.save_role,
     "monitor": sentinels.monitor,

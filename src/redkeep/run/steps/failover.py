@@ -22,7 +22,7 @@ from redkeep.wire import replies
 async def fail_over(context: Context, step: Step) -> None:
     """Promotes the step's node in place of ``args["from"]``."""
     old, new = context.desired.node(step.args["from"]), context.desired.node(step.node)
-    await _require_silence(context, old, new)
+    await require_silence(context, old, new)
     if context.spec.mode == "cluster":
         await _elect(context, new)
         return
@@ -36,7 +36,7 @@ async def fail_over(context: Context, step: Step) -> None:
     await repoint_replicas(context, new)
 
 
-async def _require_silence(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+async def require_silence(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """Refuses if the old primary is only hidden from Redkeep: it then still sends pings or writes to the replica.
 
     After a power cut, the link counts as up for a minute. So the time since the last message decides.

@@ -10,6 +10,7 @@ Depending on the mode, it uses CLUSTER FAILOVER, FAILOVER TO, or SENTINEL FAILOV
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 
 from redkeep.errors import EngineError, NodeUnreachable, RefusedError, ReplyError, WireError
@@ -275,10 +276,10 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
             await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
-async def repoint_replicas(context: Context, new: DesiredNode) -> None:
-    """Points all replicas to the new primary, and saves each server's role in its configuration file."""
+async def repoint_replicas(context: Context, new: DesiredNode, servers: Sequence[DesiredNode] = ()) -> None:
+    """Points the replicas among ``servers`` (default: all) to the new primary, and saves each server's role."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
-    for node in context.desired.all_servers:
+    for node in servers or context.desired.all_servers:
         if node == new:
             continue
         for last_try in (False, True):  # Sentinels close all connections of a server whose role they change

@@ -76,6 +76,7 @@ _HOST_STAGES = frozenset(
         "proxies",
         "endpoint",
         "clients",
+        "survivors",
         "persistence",
         "rewrite",
     }
