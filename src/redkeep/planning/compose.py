@@ -45,7 +45,7 @@ _WITHOUT_TLS = {
     **dict.fromkeys(("tls-port", "cluster-port", "cluster-announce-bus-port"), "0"),
     **dict.fromkeys(("tls-replication", "tls-cluster"), "no"),
     **dict.fromkeys(("tls-cert-file", "tls-key-file", "tls-ca-cert-file"), ""),
-    "tls-auth-clients": "yes",
+    **dict.fromkeys(("tls-auth-clients", "tls-session-caching"), "yes"),
 }
 
 
@@ -234,10 +234,11 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
             inputs.all_addresses,
             name,
             layout,
-            tls=tls_only,
             former=former,
             hand_built=name in inputs.hand_built_hosts,
         )
+    elif tls_only and name in inputs.facts and name not in inputs.nft_hosts and not inputs.spec.allow_from:
+        rules = ""  # the host cannot filter; ``check_firewall`` says whether that is acceptable
     if rules and inputs.systemd:
         files.append(RemoteFile(layout.firewall, rules.encode(), 0o644))
         files.append(RemoteFile(layout.firewall_unit_file, units.firewall_unit(layout).encode(), 0o644))

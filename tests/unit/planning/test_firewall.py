@@ -180,7 +180,7 @@ def test_firewall_opens_the_bus_only_to_the_hosts() -> None:
 
 
 def test_no_firewall_without_allow_from_or_nodes() -> None:
-    assert firewall_of(spec_of()) == ""
+    assert firewall_of(spec_of(mode="sentinel")) == ""
     h2_unused = spec_of("aa", "standalone", allow_from=("10.9.0.0/16",))
     assert firewall_of(h2_unused, "h1") != ""
     assert firewall_of(h2_unused, "h2") == ""
@@ -219,13 +219,13 @@ def test_merged_ranges_cover_the_same_addresses_without_overlap(cidrs: list[tupl
     assert sum(n.num_addresses for n in merged) <= sum(n.num_addresses for n in given_ranges)
 
 
-def test_bus_without_tls_is_always_protected_by_a_firewall() -> None:
+def test_bus_is_always_protected_by_a_firewall() -> None:
     spec = spec_of(clients="public")
     placement, plan = place(spec), plan_addresses(spec, None, REDIS)
     text = nftables_rules(spec, placement, plan, "h1", tls=False)
     assert "tcp dport { 16379-16380 } jump ours" in text
     assert "6379-6380 }" not in text.replace("16379-16380 }", "")
-    assert nftables_rules(spec, placement, plan, "h1", tls=True) == ""
+    assert nftables_rules(spec, placement, plan, "h1", tls=True) == text
     assert nftables_rules(spec_of(mode="standalone"), place(spec), plan, "h1", tls=False) == ""
 
 

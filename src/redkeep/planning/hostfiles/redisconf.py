@@ -165,7 +165,7 @@ def _tls_settings(port: int, layout: Layout) -> dict[str, str]:
         "tls-cert-file": layout.certificate,
         "tls-key-file": layout.key,
         "tls-ca-cert-file": layout.ca,
-        # Clients authenticate by password. The Cluster bus requires certificates regardless of this setting.
+        # Clients authenticate by password. The Cluster bus still requires certificates; see ``_cluster_settings``.
         "tls-auth-clients": "no",
     }
 
@@ -181,6 +181,8 @@ def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[
     }
     if network.tls or network.stage:
         settings["tls-cluster"] = "yes" if network.tls else "no"
+        # The bus would resume a session of the client port, and so admit a client that has shown no certificate.
+        settings["tls-session-caching"] = "no"
     if network.stage:
         # The bus keeps its port, which would follow the TLS port. A change of cluster-port needs a restart of each
         # server, and that also ends the links of the old kind.

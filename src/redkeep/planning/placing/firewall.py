@@ -166,8 +166,8 @@ def nftables_rules(
 
     The table covers only the nodes' ports and replaces itself when reloaded. If the deployment file sets ``allow_from``,
     these ports are closed to all other sources. The Cluster bus has no password, and an attacker who sends MEET can
-    take all slots (measured). So without TLS the bus is open only to the deployment's hosts, and closed to other users
-    of these hosts.
+    take all slots (measured). So the bus is open only to the deployment's hosts, and closed to other users of these
+    hosts. That holds with TLS too: a filter and a certificate do not replace each other.
 
     - ``nft`` says whether the host supports nftables. Without TLS, such a host always gets a table.
     - ``user`` is the system user of the servers.
@@ -176,7 +176,7 @@ def nftables_rules(
       former primary there accepts writes until its Sentinel reaches the new primary and demotes it (measured).
     """
     nodes = placement.on(host)
-    filters_sources = _filters_sources(spec, address_plan, host, tls=tls)
+    filters_sources = _filters_sources(spec, address_plan, host)
     blocks_other_listeners = nft and not tls
     if not nodes or not (filters_sources or blocks_other_listeners):
         return ""
@@ -221,13 +221,12 @@ def iptables_rules(
     host: str,
     layout: Layout,
     *,
-    tls: bool,
     former: Sequence[str] = (),
     hand_built: bool = False,
 ) -> str:
     """Like ``nftables_rules``, for a host without nftables. It cannot block other users' listeners."""
     nodes = placement.on(host)
-    if not nodes or not _filters_sources(spec, address_plan, host, tls=tls):
+    if not nodes or not _filters_sources(spec, address_plan, host):
         return ""
     return iptables.filter_script(
         layout,
@@ -240,8 +239,8 @@ def iptables_rules(
     )
 
 
-def _filters_sources(spec: Spec, address_plan: AddressPlan, host: str, *, tls: bool) -> bool:
-    wanted = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
+def _filters_sources(spec: Spec, address_plan: AddressPlan, host: str) -> bool:
+    wanted = bool(spec.allow_from) or spec.mode == "cluster"
     return wanted and not set(address_plan[host].bind) <= {LOOPBACK}
 
 

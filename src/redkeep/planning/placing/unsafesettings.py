@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine
 from redkeep.model.engineverdict import judge
 from redkeep.model.privateranges import is_private
-from redkeep.model.topology import HostFacts, Unreachable
+from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import LOOPBACK
@@ -73,7 +74,8 @@ def check_firewall(
 ) -> None:
     """Raises ``RefusedError`` if a host needs Redkeep's firewall and cannot run it.
 
-    A Cluster bus on private addresses needs no firewall: the cloud's security group protects the bus.
+    A Cluster bus on private addresses needs no firewall: the cloud's security group protects the bus. A bus with
+    TLS that runs already gets only a warning, because a refusal would also withhold the settings that close it.
     """
     spec = desired.spec
     tls = desired.tls_stage != "both" and any(node.network.tls for node in desired.nodes)
@@ -81,7 +83,8 @@ def check_firewall(
         host_facts = facts.get(name)
         if name not in address_plan.hosts or not isinstance(host_facts, HostFacts):
             continue
-        open_bus = spec.mode == "cluster" and not tls and _is_exposed(address_plan, name)
+        runs_with_tls = tls and any(isinstance(f, HostFacts) and f.started_folders for f in facts.values())
+        open_bus = spec.mode == "cluster" and not runs_with_tls and _is_exposed(address_plan, name)
         if set(address_plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or open_bus):
             continue
         what = "allow_from" if spec.allow_from else tr("the Cluster bus, which has no password,")
@@ -100,9 +103,21 @@ def check_firewall(
                     what=what,
                 ),
                 where=tr("host {host}", host=name),
-                next=tr(
-                    "install nftables (apt-get install nftables) and test it (nft list tables), or use an engine with TLS"
-                ),
+                next=tr("install nftables (apt-get install nftables) and test it (nft list tables)"),
+            )
+
+
+def unfiltered_bus_notes(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Names the hosts that cannot filter their Cluster bus, although ``check_firewall`` accepts them."""
+    for name, facts in observed.facts.items():
+        listens = any(n.network.tls and set(n.network.bind) != {LOOPBACK} for n in desired.on(name))
+        can_filter = facts.systemd and {"nft", "iptables"} & facts.tools
+        if desired.spec.mode == "cluster" and listens and not can_filter:
+            yield tr(
+                "{name}: only TLS and the security group protect the Cluster bus, because Redkeep has no "
+                "firewall there. Install nftables, then run {apply}",
+                name=name,
+                apply=Run("apply"),
             )
 
 

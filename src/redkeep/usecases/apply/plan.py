@@ -51,7 +51,7 @@ from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, s
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.survival import Survival, failure_outcomes, placement_risk, shared_host_note
-from redkeep.planning.placing.unsafesettings import check_firewall, check_passwordless
+from redkeep.planning.placing.unsafesettings import check_firewall, check_passwordless, unfiltered_bus_notes
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
 from redkeep.planning.request import Request
@@ -306,6 +306,7 @@ def _notes(
                 "or use an engine with TLS",
                 name=name,
             )
+    yield from unfiltered_bus_notes(state.desired, observed)
     if any(step.action == "start" for step in steps):
         yield from firewall_notes(state.desired, observed)
     yield from deployment.local_state.notes
