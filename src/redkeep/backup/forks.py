@@ -30,6 +30,7 @@ def own_periods(chain: Chain, chains: Sequence[Chain]) -> Iterator[Chain]:
     ):
         # The file became shorter, at the latest just before its first upload.
         lost = [(0, int(chain.receipt.get("live", chain.pieces[0][1])) - 1)]
+    lost += [(int(first), int(last)) for first, last in chain.receipt.get("unwritten", ())]
     rest, periods = replace(chain, live=live), []
     for first, last in sorted(lost):
         if rest.since < first:

@@ -88,6 +88,7 @@ upload_writes() {
     now=$(date +%s)
     info=$(query_node INFO)
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
+    note_restart "$node/data" "$folder" "$info" "$now"
     slots=$(shard_slots)
     note_slots "$folder" "$slots"
     "$SELF" is_source "$node"
@@ -118,7 +119,8 @@ upload_writes() {
         # If the base, the server process and the slots are still the same, continue the current chain.
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
             link_files "$data" "$folder" "$manifest"
-            upload_commands "$folder" $((now - AOF_DELAY_S))
+            upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
+            check_appending "$info"
             check_clock "$ahead" "$now"
             # Start a new chain once a day.
             [ $((now - $(id_time "$(<"$folder/id")"))) -lt $DAY ] ||
@@ -135,8 +137,9 @@ upload_writes() {
     }
     link_files "$data" "$folder" "$manifest"
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
-    begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")" "$(fork_fields "$node/data" "$info" "$now" "$since")"
-    upload_commands "$folder" $((now - AOF_DELAY_S))
+    begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")" "$(fork_fields "$node/data" "$info" "$now" "$since" "$folder")"
+    upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
+    check_appending "$info"
     check_clock "$ahead" "$now"
 }
 
@@ -297,6 +300,9 @@ end_chain() {
             file=$(manifest_files b <<<"$manifest")
             ln "$data/$file" "$ended/next/appendonlydir/$file" || exit 1
             echo "$name" >"$ended/name"
+            # Equal keys at both ends say nothing about the seconds in which the file was off.
+            follows_directly "${data%/*}" "$(manifest_files i <<<"$manifest" | head -n 1)" ||
+                sed -n 's/.*-\([0-9]*\)\.aof\.gz;.*/\1/p' "$folder/uploaded" | sort -n | tail -n 1 >"$ended/until"
             mv "$folder/id" "$ended/id"
         fi
     fi
@@ -313,7 +319,7 @@ has_room() { [ "$(df --output=pcent "$1" | tr -dc 0-9)" -lt 90 ]; }
 # that followed it into another. Both must have the same keys, unless there was a full resynchronization in between.
 # Without memory for that, the engine's checkers read the files. That gives no proof, which would extend the chain.
 prove_chain() {
-    local file ended name id needed next replayed
+    local file ended name id needed next replayed proved
     ended=$(ended_folder "$1")
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
     has_room "$ended" || { rm -rf "$ended" && return 1; }
@@ -337,10 +343,12 @@ prove_chain() {
         echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
         return
     fi
+    proved=$((next - 1))
+    [ ! -e "$ended/until" ] || proved=$(<"$ended/until")
     digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
     rm -rf "$ended"
     [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
-    printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" $((next - 1)) >"$TEMP/proof"
+    printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" "${proved:-0}" >"$TEMP/proof"
     store_file "$TEMP/proof" "chains/$name/$id/proof.json" || store_failed
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
 }

@@ -1,8 +1,9 @@
 # ---------------------------------------------------------------- where the history of a new chain has forked
 
-# fork_fields DATA INFO NOW SINCE: prints two fields for the receipt of a chain whose base has the time SINCE:
+# fork_fields DATA INFO NOW SINCE FOLDER: prints three fields for the receipt of a chain whose base has the time SINCE:
 #   live   when this server's files became the live history: its start, or a later promotion in its shard
 #   lost   the periods of which the files lack writes, from the records of keep and salvage
+#   unwritten  the periods in which the server might not have written its files (note_restart)
 # The servers' user can change the files in DATA, so only numbers and dates are taken from them.
 fork_fields() {
     local data=$1 info=$2 now=$3 since=$4 live=$3 promoted file text lost=''
@@ -18,5 +19,5 @@ fork_fields() {
         read_number kept "$text" && [ "$VALUE" -gt "$since" ] || continue
         lost+="${lost:+, }[$((10#0$(number_field from "$text"))), $((10#$VALUE - 1))]"
     done
-    printf '"live": %d, "lost": [%s]' "$live" "$lost"
+    printf '"live": %d, "lost": [%s], "unwritten": [%s]' "$live" "$lost" "$(unwritten_periods "$5" "$since" | paste -sd ,)"
 }

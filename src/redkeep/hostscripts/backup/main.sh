@@ -46,6 +46,7 @@ umask 077
 #include backup/schedule.sh
 #include backup/prune.sh
 #include backup/fork.sh
+#include backup/written.sh
 #include backup/chain.sh
 
 #include backup/list.sh
