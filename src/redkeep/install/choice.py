@@ -75,6 +75,7 @@ async def examine(
         verdicts,
         tuple(dict.fromkeys(note for forecast in forecasts.values() for note in forecast.notes)),
         asks=any(forecast.asks for forecast in forecasts.values()),
+        packages={n: p for n, p in packages.items() if n not in forecasts and request.source == "package"},
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterable, Sequence
 
 from redkeep.hostscripts import invocation
@@ -23,12 +22,13 @@ class Dnf(Value):
         return f"{flavor}.service", f"{flavor}-sentinel.service"
 
     def versions_script(self, package: str, *, refresh: bool, read_only: bool = False) -> str:
-        """Each run of dnf or yum can renew its cache, so ``read_only`` makes no difference.
+        """Without -q, which would hide that a repository was skipped."""
+        return self._query("list", "--showduplicates", package, refresh=refresh, read_only=read_only)
 
-        Without -q, which would hide that a repository was skipped.
-        """
-        expire = f"{self.tool} -q clean expire-cache; " if refresh else ""  # yum has no --refresh
-        return f"export LC_ALL=C; {expire}{self.tool} list --showduplicates {shlex.quote(package)} </dev/null"
+    def _query(self, *arguments: str, refresh: bool, read_only: bool) -> str:
+        return invocation(
+            "install/dnfquery", *arguments, TOOL=self.tool, REFRESH=refresh, READ_ONLY=read_only
+        )
 
     def parse_versions(self, output: str) -> tuple[str, ...]:
         """Returns the available versions, newest first. yum breaks long rows into two lines."""
@@ -36,9 +36,9 @@ class Dnf(Value):
             re.findall(r"^[\w+-]+\.(?!src\b)\w+\s+((?:\d+:)?\d\S*-\S+)\s", output, re.MULTILINE)
         )
 
-    def streams_script(self, package: str) -> str:
+    def streams_script(self, package: str, *, read_only: bool = False) -> str:
         """Returns a script that describes the package's module streams. ``list`` shows only the active stream."""
-        return f"LC_ALL=C dnf -q module info {shlex.quote(package)} </dev/null"
+        return self._query("-q", "module", "info", package, refresh=read_only, read_only=read_only)
 
     def parse_streams(self, output: str, package: str) -> dict[str, str]:
         """Returns package version -> its stream, newest first. Skips other vendors' streams, such as remi-7.2."""

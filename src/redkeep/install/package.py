@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Sequence
+from dataclasses import replace
 
 from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.base import Host
@@ -41,6 +42,7 @@ PackageManager = Apt | Dnf
 _REPOSITORY_ERRORS = (
     r"Status code: .*|Curl error .*|Failed to fetch .*|\S+: \[Errno .*|Could not retrieve mirrorlist .*",
     r"Failed to download metadata.*|Cannot find a valid baseurl.*|There are no enabled repo.*|^E: .*",
+    r"Some index files failed.*|Errors during downloading metadata.*|Ignoring repositories.*",
 )
 
 
@@ -52,6 +54,17 @@ class _Offer(Value):
     engine: Engine
     #: the module stream to enable first, such as ``redis:6``
     stream: str = ""
+    #: why the package lists might be old
+    list_error: str = ""
+
+    def warnings(self, host: str) -> tuple[str, ...]:
+        text = tr(
+            "the package lists of {host} could not be refreshed, so {version} might lack security fixes: {error}",
+            host=host,
+            version=self.version,
+            error=self.list_error,
+        )
+        return (text,) if self.list_error else ()
 
 
 def package_manager(facts: HostFacts) -> PackageManager | None:
@@ -68,9 +81,10 @@ async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> 
 
 async def forecast(job: Installation) -> Forecast:
     offer = await _offer(job, _usable_manager(job), read_only=True)
+    notes = (tr("dnf's module stream {stream} is enabled", stream=offer.stream),) if offer.stream else ()
     return Forecast(
         offer.engine,
-        (tr("dnf's module stream {stream} is enabled", stream=offer.stream),) if offer.stream else (),
+        (*notes, *offer.warnings(job.host.name)),
         package=Package(offer.engine.server, offer.version, ""),
     )
 
@@ -120,6 +134,8 @@ def _usable_manager(job: Installation) -> PackageManager:
 async def _install_server(job: Installation, manager: PackageManager) -> None:
     offer = await _offer(job, manager, read_only=False)
     packages, units = manager.packages(job.request.flavor), manager.units(job.request.flavor)
+    for warning in offer.warnings(job.host.name):
+        job.note(tr("warning: {text}", text=warning))
     job.note(tr("installing {package} {version}", package=packages[0], version=offer.version))
     if isinstance(manager, Dnf):  # without a version, dnf leaves an installed older package as it is
         script = manager.install_script(packages, offer.version, units, offer.stream)
@@ -150,31 +166,30 @@ async def _offer(job: Installation, manager: PackageManager, *, read_only: bool)
 
 async def _choose_version(job: Installation, manager: PackageManager, *, read_only: bool) -> _Offer:
     request, package = job.request, manager.packages(job.request.flavor)[0]
-    for refresh in (False, True):
-        versions, error = await available_versions(
-            job, manager, package, refresh=refresh, read_only=read_only
-        )
-        # Versions other than the default one can be backports, which get no security fixes.
-        streams = dict.fromkeys(versions if request.version else versions[:1], "")
+    # The lists of a cloud's image can be older than a security fix.
+    versions, error = await available_versions(job, manager, package, refresh=True, read_only=read_only)
+    # Versions other than the default one can be backports, which get no security fixes.
+    streams = dict.fromkeys(versions if request.version else versions[:1], "")
+    matching = _matching(request, streams)
+    if not _supported(matching) and isinstance(manager, Dnf) and manager.tool == "dnf":
+        script = manager.streams_script(package, read_only=read_only)
+        result = await job.host.run(script, check=False, timeout=_LIST_TIMEOUT_S)
+        streams |= {
+            v: s for v, s in manager.parse_streams(result.stdout, package).items() if v not in streams
+        }
         matching = _matching(request, streams)
-        if not _supported(matching) and isinstance(manager, Dnf) and manager.tool == "dnf":
-            result = await job.host.run(manager.streams_script(package), check=False, timeout=_LIST_TIMEOUT_S)
-            streams |= {
-                v: s for v, s in manager.parse_streams(result.stdout, package).items() if v not in streams
-            }
-            matching = _matching(request, streams)
-        if offer := _supported(matching):
-            return offer
-        if matching:  # newer lists would not bring another release series
-            newest = max((o.engine for o in matching), key=lambda e: e.version)
-            raise job.failure(
-                tr(
-                    "{system} has {newest}, which is older than {oldest_supported}",
-                    system=job.system,
-                    newest=newest,
-                    oldest_supported=newest.oldest_supported,
-                )
+    if offer := _supported(matching):
+        return replace(offer, list_error=error)
+    if matching:
+        newest = max((o.engine for o in matching), key=lambda e: e.version)
+        raise job.failure(
+            tr(
+                "{system} has {newest}, which is older than {oldest_supported}",
+                system=job.system,
+                newest=newest,
+                oldest_supported=newest.oldest_supported,
             )
+        )
     if streams:
         what = tr(
             "{package} {version} is not available in {system}, only {versions}",

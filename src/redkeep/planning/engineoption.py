@@ -11,6 +11,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.model.endoflife import TABLE_DATE, Vulnerability
 from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.engineverdict import Verdict, table_age
+from redkeep.model.process import Package
 from redkeep.model.values import Value
 
 
@@ -32,6 +33,8 @@ class Option(Value):
     asks: bool = False
     #: why the build of a fixed release, which ``choose`` has tried, is not possible
     build_obstacle: EngineError | None = None
+    #: host -> its package, for the hosts that have the requested package already
+    packages: Mapping[str, Package | None] = field(default_factory=dict)
 
     @property
     def flaws(self) -> tuple[Vulnerability, ...]:

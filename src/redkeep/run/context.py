@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 
 from redkeep.hosts.base import Host, Result
@@ -28,6 +29,9 @@ class Context:
     passwords: dict[str, str] = field(default_factory=dict, repr=False)
     #: shared by all slot moves of a command
     move_state: MoveState = field(default_factory=MoveState)
+    #: the user's answers to the questions of this stage's steps, which hold ``asking`` while they ask
+    answers: dict[str, bool] = field(default_factory=dict)
+    asking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
     def spec(self) -> Spec:

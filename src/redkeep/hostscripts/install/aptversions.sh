@@ -8,6 +8,8 @@ if [ -n "$REFRESH" ] && [ -n "$READ_ONLY" ]; then
     trap 'rm -rf "$work"' EXIT
     chmod 755 "$work"
     mkdir -p "$work/lists/partial" "$work/cache"
+    # apt then downloads only what has changed, and keeps the lists of a repository that it cannot read.
+    cp -a /var/lib/apt/lists/*_* "$work/lists" 2>/dev/null || true
     cat >"$work/conf" <<END
 Dir::State::Lists "$work/lists";
 Dir::Cache "$work/cache";

@@ -45,7 +45,8 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
 def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
     """Returns an error if a server that Redkeep downloads can be exploited without a password.
 
-    Packages and the user's own builds get only a warning, because they can have a patch that Redkeep does not see.
+    The user's own builds get only a warning, because they can have a patch that Redkeep does not see. For packages,
+    see ``planning/packageflaws.py``.
     """
     source = spec.engine.source
     downloaded = source == "bundled" or (source == "tarball" and not spec.engine.path)

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 
 from redkeep.errors import CommandFailed, EngineError
+from redkeep.hosts.processes import package_of
 from redkeep.hostscripts import invocation
 from redkeep.install import installers
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.engine import Installed
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.packageflaws import package_risk, package_verdict
 from redkeep.planning.provision import changed_files, stopped_timers
 from redkeep.run.context import Context
 from redkeep.run.steps.datafolder import save_again
@@ -29,7 +32,30 @@ async def install_engine(context: Context, step: Step) -> None:
         return await context.approve(Approval("ordinary", text))
 
     peers = [(context.host(n), f) for n, f in context.observed.facts.items() if context.desired.on(n)]
-    await installers.install(context.host(step.host), facts, host.engine_request, context.note, ask, peers)
+    session = context.host(step.host)
+    installed = await installers.install(session, facts, host.engine_request, context.note, ask, peers)
+    if host.engine_request.source == "package":
+        await _judge_package(context, step.host, installed)
+
+
+async def _judge_package(context: Context, host: str, installed: Installed) -> None:
+    """Raises ``RefusedError`` for a flaw that needs no password, unless the deployment file or the user accepts it."""
+    facts, package = context.observed.facts[host], await package_of(context.host(host), installed.server)
+    verdict = package_verdict(context.desired, installed.engine, package, facts)
+    risk = package_risk(host, facts, package, verdict)
+    if risk and "engine-flaw" not in context.spec.accepted_risks:
+        line = context.spec.line_to_accept("engine-flaw")
+        risk.next += "; " + tr("to accept this risk, write {line}", line=line)
+        async with context.asking:  # all hosts install at the same time
+            if risk.what not in context.answers:
+                approval = Approval("risk", tr("continue anyway?"), str(risk), risk.next)
+                context.answers[risk.what] = await context.approve(approval)
+        if not context.answers[risk.what]:
+            raise risk
+    elif verdict.problems:
+        context.note(
+            tr("warning  {name}: {line}", name=host, line=f"{verdict.engine.name}: {verdict.problems}")
+        )
 
 
 async def prepare_host(context: Context, step: Step) -> None:

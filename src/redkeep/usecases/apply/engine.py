@@ -21,6 +21,7 @@ from redkeep.model.plan import Plan
 from redkeep.planning.derive import State
 from redkeep.planning.engineoption import Option
 from redkeep.planning.enginerecord import EngineRecord, completed
+from redkeep.planning.packageflaws import installed_package_risk
 from redkeep.planning.placing.unsafesettings import one_way_failover_risk, vulnerability_risk
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session
@@ -164,7 +165,8 @@ def with_chosen_engine(deployment: Session, state: State) -> Spec:
 
 
 def flaw_risk(deployment: Session, state: State) -> RefusedError | None:
-    return vulnerability_risk(
+    packages = state.request.engine.packages if state.request.engine else {}
+    return installed_package_risk(state.desired, state.observed, packages) or vulnerability_risk(
         with_chosen_engine(deployment, state), state.expected_engine, tls=state.tls.on or bool(state.tls.goal)
     )
 
