@@ -19,7 +19,7 @@ STAGES = {
         "close connections of servers at maxclients"
     ),  # first, because such a server refuses Redkeep too
     "survivors": tr("start the nodes that still have their files"),
-    "successor": tr("replace primaries that have lost their files"),  # one after the other
+    "successor": tr("replace lost primaries"),  # one after the other
     "logins": tr("give replicas and Sentinels their own users"),  # at the end of a takeover
     "engine": tr("install the server software"),
     "haproxy": tr("install or remove proxies"),  # before the hosts record which proxies exist

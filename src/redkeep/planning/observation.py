@@ -35,8 +35,11 @@ class Observation(Value):
     proxies: ProxyFacts = field(default_factory=ProxyFacts)
     #: what trial servers have answered
     engine_defaults: Mapping[Installed, EngineDefaults] = field(default_factory=dict, repr=False)
-    #: in a takeover: the members that the old servers report, and the processes of those that still run
+    #: While no host in the file has a record: the members that this computer's earlier hosts have recorded, or that the
+    #: old servers of a takeover report. Without such members, the earlier hosts that do not answer.
     found_members: StoredMembership | None = None
+    silent_members: frozenset[str] = frozenset()
+    #: in a takeover: the processes of the old servers that still run
     old_processes: Mapping[str, ProcessFacts] = field(default_factory=dict)
     #: the unfinished requests that the hosts have stored
     unfinished: Mapping[str, Any] = field(default_factory=dict, repr=False)

@@ -17,6 +17,7 @@ from redkeep.model.values import Value
 from redkeep.planning.enginerecord import EngineRecord
 from redkeep.planning.growth.forms import stage_in_files
 from redkeep.planning.identity import (
+    identities,
     returned_hosts,
     stored_decisions,
     stored_engine,
@@ -99,7 +100,8 @@ def current_hosts(
 def engine_record_of(spec: Spec, request: Request, hosts: Hosts) -> EngineRecord | None:
     if request.engine:
         return request.engine_record
-    return stored_engine({host.name: hosts[host.name] for host in spec.hosts if host.name in hosts})
+    in_file = {host.name: hosts[host.name] for host in spec.hosts if host.name in hosts}
+    return stored_engine(in_file if identities(in_file) else hosts)
 
 
 def membership_of(spec: Spec, request: Request, seen: Observation) -> Membership:

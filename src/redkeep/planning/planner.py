@@ -9,7 +9,6 @@ from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
-from redkeep.planning.emptyprimary import successor_steps
 from redkeep.planning.endpoint import proxy_steps
 from redkeep.planning.growth.tls import tls_steps, urgent_steps
 from redkeep.planning.growth.tocluster import conversion_steps, is_converting
@@ -22,6 +21,7 @@ from redkeep.planning.removal import removal_steps
 from redkeep.planning.replication import monitoring_steps, replication_steps, sentinel_address_steps
 from redkeep.planning.reshard import settle_steps
 from redkeep.planning.scaling import scaling_steps
+from redkeep.planning.successor import successor_steps
 from redkeep.planning.takeover import takeover_steps
 
 _CLUSTER_CHANGES = ("slots", "meet", "replicate", "settle", "move", "in-turn")
@@ -40,7 +40,11 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
 
 def plan(desired: Desired, observed: Observed) -> Plan:
     """Returns the remaining steps. If they are interrupted at any point, planning again returns the rest."""
-    return Plan.of([*successor_steps(desired, observed), *_plan(desired, observed)])
+    first = [*successor_steps(desired, observed)]
+    promotes = any(step.stage == "successor" for step in first)
+    return Plan.of(
+        [*first, *(s for s in _plan(desired, observed) if not (promotes and s.action == "promote"))]
+    )
 
 
 def _plan(desired: Desired, observed: Observed) -> Plan:

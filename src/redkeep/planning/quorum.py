@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from redkeep.messages import tr
@@ -33,6 +33,12 @@ def votes(entry: SentinelEntry) -> Votes:
     """Counts the Sentinels according to one Sentinel's ``entry``, including that Sentinel."""
     total = 1 + len(entry.sentinel_details)
     return Votes(total - len(entry.down_sentinels), total, max(entry.quorum, majority(total)))
+
+
+def can_elect(entries: Collection[SentinelEntry]) -> bool:
+    """Whether enough of the Sentinels that gave these entries know a replica, and can therefore promote one."""
+    informed = [entry for entry in entries if entry.replicas]
+    return any(len(informed) >= votes(entry).needed for entry in informed)
 
 
 def epoch_of(entry: SentinelEntry) -> int:

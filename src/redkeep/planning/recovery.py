@@ -17,6 +17,7 @@ from redkeep.model.remedy import Remedy
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
+from redkeep.planning.quorum import votes
 from redkeep.planning.switchover import is_primary
 
 
@@ -47,6 +48,21 @@ def promotion_cost(replica: str, view: NodeView, primary: str) -> str:
     )
 
 
+def lacks_majority(desired: Desired, observed: Observed) -> bool:
+    """Whether too few Sentinels, or too few primaries of a Cluster, are left for a vote.
+
+    Sentinels that Redkeep cannot reach still count, until those that answer consider them down.
+    """
+    if desired.sentinels:
+        counts = [votes(entry) for entry in desired.sentinel_entries(observed.nodes).values()]
+        return bool(counts) and all(count.answering < count.needed for count in counts)
+    clusters = [view.cluster for _, view in desired.answering_servers(observed) if view.cluster]
+    voters = max(
+        (sum(n.is_primary and bool(n.slots) for n in cluster.nodes) for cluster in clusters), default=0
+    )
+    return bool(voters) and sum(_serves(observed, n) for n in desired.all_servers) < majority(voters)
+
+
 def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -> DesiredNode:
     """Returns the primary that ``redkeep promote`` would replace. Raises ``RefusedError`` if it must not."""
 
@@ -68,13 +84,15 @@ def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -
             tr("the primary {primary} answers", primary=running.name),
             tr("to change it without loss: {switchover}", switchover=Run("switchover", "--to", replica.name)),
         )
-    if desired.sentinels:
+    owner = view.cluster.by_id(view.cluster.me.primary_id) if view.cluster else None
+    primary = desired.at(owner.address if owner else view.primary)
+    # If the primary's host answers, apply starts what a vote needs.
+    is_off = primary is not None and primary.host not in observed.facts
+    if desired.sentinels and not (is_off and lacks_majority(desired, observed)):
         raise refused(
             tr("only the Sentinels promote a replica here"),
             tr("{check} shows why they have not done so", check=Run("check")),
         )
-    owner = view.cluster.by_id(view.cluster.me.primary_id) if view.cluster else None
-    primary = desired.at(owner.address if owner else view.primary)
     if primary is None or (owner and not owner.slots):
         raise refused(tr("it does not follow a primary of this deployment"), Run("apply"))
     if primary.name in observed.views and observed.views[primary.name].info.get("loading") != "1":
@@ -85,7 +103,7 @@ def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -
     if view.cluster:
         voters = sum(n.is_primary and bool(n.slots) for n in view.cluster.nodes)
         answering = sum(_serves(observed, n) for n in desired.all_servers)
-        if answering < majority(voters):
+        if answering < majority(voters) and not is_off:
             raise refused(
                 tr(
                     "{answering} of {voters} primaries answer, and more than half must vote",
@@ -123,7 +141,9 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             facts.lock_holder
         ).kind == "restore":
             continue  # the restore has emptied the replica, and restarts the primary with its file
-        if not view.cluster:
+        if lacks_majority(desired, observed):
+            automatic = tr("and too few hosts are left for a vote on its successor")
+        elif not view.cluster:
             automatic = tr("and without Sentinels no replica is promoted automatically")
         elif was_never_linked(view):
             automatic = tr("and the Cluster does not promote a replica that has restarted since")

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
-from redkeep.model.advice import Run
+from redkeep.model.advice import Run, for_each
 from redkeep.model.plan import Step
 from redkeep.model.topology import ClusterView, Observed, Unreachable
 from redkeep.planning.cluster import cluster_views, entries_for, forget_step, primaries_by_shard
@@ -117,8 +117,11 @@ def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield node.step("reset", "reset-sentinel", tr("it still lists nodes that are gone"))
 
 
-def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
-    """Raises ``RefusedError`` if a leaving node is an unreachable primary: removing it would lose data."""
+def check_leaving_nodes(desired: Desired, observed: Observed, planned: Collection[Step] = ()) -> None:
+    """Raises ``RefusedError`` if a leaving node is an unreachable primary: removing it would lose data.
+
+    ``planned`` are the steps of ``successor.py``, which replace primaries on lost hosts.
+    """
     unreachable = [
         n
         for n in desired.leaving
@@ -145,13 +148,35 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
     if primary or desired.spec.mode != "cluster":
         return
     views = cluster_views(desired, observed)
+    # Once the nodes of the stage "survivors" run, the next plan has their promotion.
+    replaced = {step.args["lost"] for step in planned if step.stage == "successor"}
+    starting = {desired.node(step.node).shard for step in planned if step.stage == "survivors"}
     for node in unreachable:
+        if node.name in replaced or node.shard in starting:
+            continue
         entries = [entry for v in views.values() for entry in entries_for(node, v)]
         if any(entry.slots for entry in entries):
             why = tr("the other nodes report that it still serves hash slots")
             if any("fail" in entry.flags for entry in entries):
                 why = tr("it owns hash slots, but it is down and no replica has taken over yet")
-            raise _cannot_remove(node.name, observed, why)
+            error = _cannot_remove(node.name, observed, why)
+            copies = [n for n in desired.all_servers if n.shard == node.shard and n.name in views]
+            if node.host in desired.lost_hosts:
+                error = _cannot_remove(node.name, observed, tr("no other host has a copy of its keys"))
+                error.next = tr(
+                    "start a host of that shard. If they are lost for good, restore a backup into a new deployment "
+                    "(docs/backup.md)"
+                )
+            elif copies and node.host not in observed.facts:
+                error.next = tr(
+                    "wait for the failover, or start the node. If its host is lost for good: {apply}",
+                    apply=Run("apply", *for_each("--lost", _silent_hosts(desired, observed))).conditional,
+                )
+            raise error
+
+
+def _silent_hosts(desired: Desired, observed: Observed) -> list[str]:
+    return sorted({node.host for node in desired.leaving} - observed.facts.keys())
 
 
 def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:

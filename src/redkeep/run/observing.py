@@ -15,7 +15,7 @@ from redkeep.planning.derive import State, compose_inputs, derive, observed_of
 from redkeep.planning.desired import Desired
 from redkeep.planning.enginerecord import completed
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.identity import stored_membership, stored_proxies
+from redkeep.planning.identity import identities, stored_membership, stored_proxies
 from redkeep.planning.observation import Observation
 from redkeep.planning.oldservers.members import local_address
 from redkeep.planning.outline import Hosts, Outline, current_hosts, engine_record_of, membership_of, outline
@@ -25,6 +25,7 @@ from redkeep.planning.request import Request
 from redkeep.run import oldnodes
 from redkeep.run.factsquery import facts_query
 from redkeep.run.missinghosts import require_reachable
+from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
 from redkeep.state import members
 from redkeep.state.promotion import promoted_node
@@ -177,14 +178,26 @@ async def _read_hosts(
 
 
 async def _with_found_members(session: Session, request: Request, seen: Observation) -> Observation:
-    """In a takeover, asks the old servers for their peers, until the hosts have recorded the members."""
+    """Looks for the members elsewhere, until the hosts in the deployment file have recorded them."""
     in_file = {host.name: seen.hosts[host.name] for host in session.spec.hosts}
-    if not request.takes_over or seen.found_members or stored_membership(in_file):
+    if seen.found_members or seen.silent_members or stored_membership(in_file):
         return seen
-    require_reachable(session.spec, session.file, session.fleet, in_file)
     reachable = Observed(in_file, {}).facts
-    found = await oldnodes.find_members(session.fleet, session.spec, reachable, _old_login(session))
-    return replace(seen, found_members=found)
+    if request.takes_over:  # the old servers know their peers
+        require_reachable(session.spec, session.file, session.fleet, in_file)
+        found = await oldnodes.find_members(session.fleet, session.spec, reachable, _old_login(session))
+        return replace(seen, found_members=found)
+    if len(reachable) < len(in_file):  # one of the others might have the record
+        return seen
+    # If every host was replaced in the file, the earlier ones still have the data.
+    async with contact_removed(session) as earlier:
+        hosts = {name: facts for name, (_, facts) in (await earlier.reachable()).items()}
+    ours = {name for name, each in identities(hosts).items() if each.id == session.secrets_file.deployment_id}
+    members_now = earlier.names - members.removed_here(session.local_state)
+    found = stored_membership({name: hosts[name] for name in ours & members_now})
+    return replace(
+        seen, found_members=found, silent_members=frozenset(() if found else members_now - hosts.keys())
+    )
 
 
 async def _connect_removed(session: Session, request: Request, membership: Membership) -> None:

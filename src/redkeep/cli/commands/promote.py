@@ -26,8 +26,8 @@ def promote(
 
     Example: redkeep promote sz-2:6379
 
-    Use it when 'redkeep status' advises it: in standalone mode, or in a Cluster whose replica has restarted while its
-    primary stayed down. In a Cluster, a majority of the primaries must vote. Writes that only the old primary has are
+    Use it when 'redkeep status' advises it: in standalone mode, in a Cluster whose replica has restarted while its
+    primary stayed down, or if so many hosts are off that no majority can vote. Writes that only the old primary has are
     missing afterwards. The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
     """
     spec = load_spec(file)
@@ -52,6 +52,7 @@ def _text(result: PromoteResult) -> str:
             primary=result.primary,
             replaced=result.replaced,
         ),
+        *(tr("{primary} is the primary of its shard too", primary=name) for name in result.others),
         *result.applications,
     ]
     return "\n".join([*lines, tr("{replaced} becomes its replica when it is back", replaced=result.replaced)])

@@ -11,7 +11,6 @@ from redkeep.model.plan import Step
 from redkeep.run.context import Context
 from redkeep.run.steps import (
     cluster,
-    emptyprimary,
     hostfirewall,
     maxclients,
     persistence,
@@ -25,6 +24,7 @@ from redkeep.run.steps import (
     sentinels,
     settings,
     slotmoves,
+    successor,
     switchover,
     takeover,
     tls,
@@ -54,8 +54,8 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "replicate": replication.replicate,
     "forget": cluster.forget,
     "promote": replication.promote,
-    "start-survivor": emptyprimary.start_survivor,
-    "replace-primary": emptyprimary.replace_primary,
+    "start-survivor": successor.start_survivor,
+    "replace-primary": successor.replace_primary,
     "start-anyway": replication.start_anyway,
     "save-role": replication.save_role,
     "monitor": sentinels.monitor,

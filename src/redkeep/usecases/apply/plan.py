@@ -15,7 +15,7 @@ from redkeep.model.behind import hosts_behind
 from redkeep.model.deploymentfile.edit import KeyChange
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.finding import Finding
+from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
@@ -56,6 +56,7 @@ from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
 from redkeep.planning.request import Request
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
+from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.takeover import check_takeover, user_notes
 from redkeep.planning.upgrade import one_way_note, suggested_restarts
@@ -289,6 +290,8 @@ def _notes(
 ) -> Iterator[str | None]:
     """Yields the notes that are printed below a plan. The caller drops empty notes and ``None``."""
     spec, engine, observed = deployment.spec, state.expected_engine, state.observed
+    if (silent := state.observation.silent_members) and not existing:
+        yield _starts_empty_note(spec, silent)
     yield from left_out_notes(deployment, state)
     yield limit_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():
@@ -385,6 +388,21 @@ def _notes(
         yield publishing_note(engine)
 
 
+def _starts_empty_note(spec: Spec, silent: frozenset[str]) -> str:
+    text = tr(
+        "the data is on {hosts}, and no answer comes from there. So the new servers start EMPTY. To move the data "
+        "instead, start the earlier hosts first",
+        hosts=listed(sorted(silent)),
+    )
+    if not spec.backup:
+        return text
+    return (
+        text
+        + ". "
+        + tr("If they are lost for good, run this after apply: {restore}", restore=Run("restore").conditional)
+    )
+
+
 def _application_impact(
     deployment: Session, state: State, plan: Plan, clients: Sequence[str]
 ) -> tuple[str, ...]:
@@ -412,7 +430,8 @@ async def check_applicable(deployment: Session, state: State) -> None:
     refuse_outdated_adopted_file(deployment, state)
     check_identity(state.desired, state.observed, state.identity)
     check_data_disks(state.desired, state.observed)
-    check_leaving_nodes(state.desired, state.observed)
+    successors = [*successor_steps(state.desired, state.observed)] if state.request.lost else []
+    check_leaving_nodes(state.desired, state.observed, successors)
     check_proxies(state.desired, state.observed)
     try:
         await _check_edit(deployment, state)

@@ -1,4 +1,4 @@
-"""Steps that replace a primary whose files are gone. ``planning/emptyprimary.py`` has checked that on its host."""
+"""Steps that replace a primary whose files are gone (``planning/successor.py``), or that the operator has given up."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from redkeep.planning.cluster import cluster_views
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.provision import is_started
+from redkeep.planning.quorum import can_elect
 from redkeep.run.context import Context, reports_primary
 from redkeep.run.steps.cluster import cluster_id
 from redkeep.run.steps.failover import require_silence
@@ -74,7 +75,7 @@ async def _in_cluster(context: Context, lost: DesiredNode, node: DesiredNode) ->
         await context.fleet.call(node, "CLUSTER", "FAILOVER", "FORCE")
         await wait_for(what, has_successor, stalled_after=VOTE_LIMIT)
     if not await has_successor():
-        # TAKEOVER needs no votes. It cannot lead to two primaries here, because the old one's ID and data are gone.
+        # TAKEOVER needs no votes. The old primary's ID and data are gone, or the operator has accepted the risk.
         await context.fleet.call(node, "CLUSTER", "FAILOVER", "TAKEOVER")
         await wait_or_fail(what, has_successor, stalled_after=VOTE_LIMIT, where=node.host, next=Run("check"))
     primary = await successor() or node
@@ -100,9 +101,7 @@ async def _in_cluster(context: Context, lost: DesiredNode, node: DesiredNode) ->
 
 async def _in_replication(context: Context, node: DesiredNode) -> None:
     desired, detection_ms = context.desired, context.spec.timing.detection_ms
-    entries = desired.sentinel_entries(context.observed.nodes).values()
-    voters = sum(bool(entry.replicas) for entry in entries)
-    if entries and voters >= max(context.spec.quorum, majority(len(desired.sentinels))):
+    if can_elect(desired.sentinel_entries(context.observed.nodes).values()):
         # Promoting a replica during their election could lead to two primaries.
         await wait_for(
             tr("the Sentinels to finish a failover"),

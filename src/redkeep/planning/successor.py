@@ -1,8 +1,9 @@
-"""Keeps an empty server from starting at the address of a primary whose files are gone: its replicas would copy it.
+"""Promotes a replica before anything else happens, if its primary has lost its files or its host.
 
-That is the state after a host was reinstalled, or a node's folder was deleted. A replica becomes the primary first
-(``run/steps/emptyprimary.py``). The stages of these steps come before any file is written, because systemd starts a
-failing server again as soon as it has its files.
+After a host was reinstalled, or a node's folder was deleted, an empty server must not start at the primary's address: its
+replicas would copy it. After ``apply --lost``, the engine might have no majority for a failover. The stages of these
+steps (``run/steps/successor.py``) come before any file is written, because systemd starts a failing server again as soon
+as it has its files.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from redkeep.planning.datadisk import missing_disk
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.growth.tocluster import is_converting
 from redkeep.planning.provision import is_displaced, is_started
+from redkeep.planning.quorum import can_elect
+from redkeep.planning.recovery import has_copy
 from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import is_primary
 
 
 def successor_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Yields the steps that replace each primary that has lost its files.
+    """Yields the steps that replace each primary that has lost its files or its host.
 
     Raises ``RefusedError`` if a server that might have the newest data cannot be asked.
     """
@@ -39,13 +42,21 @@ def successor_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     empty = {n.name for n in desired.all_servers if _has_no_data(n, observed, cluster=cluster)}
     given_up = desired.lost_hosts - observed.facts.keys()
     steps: dict[str, Step] = {}  # two lost primaries can need the same start
-    for node in desired.servers:
-        if node.name in empty or (cluster and _is_blank_member(observed.views.get(node.name))):
-            others = [
-                n for n in desired.all_servers if n != node and n.name not in empty and n.host not in given_up
-            ]
-            planned = (_in_cluster if cluster else _in_replication)(desired, observed, node, others)
-            steps |= {step.id: step for step in planned}
+    gone = [
+        node
+        for node in desired.servers
+        if node.name in empty or (cluster and _is_blank_member(observed.views.get(node.name)))
+    ]
+    # Sentinels that can elect do that by themselves. For standalone mode, see ``replication_steps``.
+    entries = desired.sentinel_entries(observed.nodes).values()
+    if cluster or (entries and not can_elect(entries)):
+        gone += [node for node in desired.leaving if node.host in given_up and not node.sentinel]
+    for node in gone:
+        others = [
+            n for n in desired.all_servers if n != node and n.name not in empty and n.host not in given_up
+        ]
+        planned = (_in_cluster if cluster else _in_replication)(desired, observed, node, others)
+        steps |= {step.id: step for step in planned}
     yield from steps.values()
 
 
@@ -97,7 +108,7 @@ def _in_cluster(
     owners = [n for n in others if n.name in views and any(slot in r for r in views[n.name].me.slots)]
     if owners:  # the failover has happened
         if replicas:
-            yield _promotion(owners[0], lost)
+            yield promotion_step(observed, owners[0], lost)
         return
     entries = (e for view in views.values() for e in view.nodes if former and e.primary_id == former.id)
     listed = {server.name for entry in entries if (server := desired.at(entry.address))}
@@ -108,7 +119,13 @@ def _in_cluster(
 def _in_replication(
     desired: Desired, observed: Observed, lost: DesiredNode, others: list[DesiredNode]
 ) -> Iterator[Step]:
-    copies = [n for n in others if (view := observed.views.get(n.name)) and view.keys]
+    # A new server at the same address has no keys either, so only a lost host needs an empty replica as its successor.
+    is_given_up = lost.host not in observed.facts
+    copies = [
+        n
+        for n in others
+        if (view := observed.views.get(n.name)) and (view.keys or (is_given_up and has_copy(view)))
+    ]
     silent = [n for n in others if _is_silent(observed, n) and _might_be_a_copy(observed, n)]
     primary = None
     with suppress(RefusedError):  # two primaries: ``replication_steps`` reports that
@@ -117,7 +134,7 @@ def _in_replication(
     if primary is None or not (primary == lost or is_followed):
         return
     if promoted := [n for n in copies if is_primary(observed, n)]:
-        yield _promotion(primary if primary in promoted else promoted[0], lost)
+        yield promotion_step(observed, primary if primary in promoted else promoted[0], lost)
     elif primary == lost or primary.name in observed.views:
         yield from _steps(desired, observed, lost, copies, silent)
 
@@ -149,8 +166,7 @@ def _steps(
     if missing:
         raise RefusedError(
             tr(
-                "{node} has lost its files, and its replicas would copy an empty server. No replica can be "
-                "promoted safely while {hosts} cannot be reached",
+                "{node} has lost its data, and no replica can be promoted safely while {hosts} cannot be reached",
                 node=lost.name,
                 hosts=", ".join(dict.fromkeys(missing)),
             ),
@@ -172,13 +188,21 @@ def _steps(
         and not is_started(n, desired.hosts[n.host], facts)
     ]
     why = tr("{node} has lost its files, and this node is needed to replace it", node=lost.name)
+    if lost.host not in observed.facts:
+        why = tr("{node} is lost with its host, and this node is needed to replace it", node=lost.name)
     yield from (node.step("survivors", "start-survivor", why) for node in (*silent, *stopped_sentinels))
     if replicas:
         views = observed.views
         best = max(replicas, key=lambda n: (views[n.name].keys > 0, views[n.name].offset, views[n.name].keys))
-        yield _promotion(best, lost)
+        yield promotion_step(observed, best, lost)
 
 
-def _promotion(node: DesiredNode, lost: DesiredNode) -> Step:
+def promotion_step(observed: Observed, node: DesiredNode, lost: DesiredNode) -> Step:
     why = tr("{node} has lost its files, so this server replaces it as the primary", node=lost.name)
+    if lost.host not in observed.facts:
+        why = tr(
+            "the host of {node} does not answer, so this copy with {keys} keys replaces it as the primary",
+            node=lost.name,
+            keys=observed.views[node.name].keys,
+        )
     return node.step("successor", "replace-primary", why, lost=lost.name)
