@@ -1,4 +1,4 @@
-"""Measures short commands: ``--help`` beside a bare Python, and three commands beside the last release.
+"""Measures short commands: ``--help`` and three others, each beside the last release.
 
 The two sides alternate, so that other load affects both equally. Processor time includes the scripts on the host, which
 is this machine: a Sentinel deployment that the last release created.
@@ -19,10 +19,11 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from tests.live.site import Site
-from tests.releases.released import WITH_JOBS, Released
+from tests.releases.released import WITH_KEYS, Released
 
 ROUNDS = 15
-MAX_HELP_RATIO, MAX_COMMAND_RATIO = 6.0, 0.5
+#: Seconds that a command may take longer than in that release. For --help, this only covers the noise.
+MAX_HELP_EXTRA_S, MAX_COMMAND_EXTRA_S = 0.005, 0.25
 
 
 def processor_seconds() -> float:
@@ -31,7 +32,7 @@ def processor_seconds() -> float:
 
 
 def compare(title: str, clock: Callable[[], float], sides: Sequence[Callable[[], object]]) -> float:
-    """Prints the medians of our side and the other, and returns their ratio."""
+    """Prints the medians of our side and the other, and returns their difference."""
 
     def seconds(side: Callable[[], object]) -> float:
         began = clock()
@@ -40,27 +41,29 @@ def compare(title: str, clock: Callable[[], float], sides: Sequence[Callable[[],
 
     rounds = [list(map(seconds, sides)) for _ in range(ROUNDS + 1)][1:]  # the first fills the bytecode cache
     ours, other = map(statistics.median, zip(*rounds, strict=True))
-    print(f"{title:44} {ours * 1000:4.0f} ms {other * 1000:4.0f} ms   ratio {ours / other:.2f}", flush=True)
-    return ours / other
+    print(f"{title:44} {ours * 1000:4.0f} ms {other * 1000:4.0f} ms", flush=True)
+    return ours - other
 
 
 def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         site = Site(Path(folder), "sentinel", 3)
-        released = Released.like(site.run, WITH_JOBS)
+        released = Released.like(site.run, WITH_KEYS)
         run = partial(subprocess.run, check=True, capture_output=True, cwd=site.run.folder)
-        redkeep = Path(sys.executable).with_name("redkeep")
-        sides = [partial(run, [redkeep, "--help"]), partial(run, [sys.executable, "-c", "pass"])]
-        met = compare("--help: time, beside a bare Python", time.perf_counter, sides) <= MAX_HELP_RATIO
+
+        def sides(command: str) -> list[Callable[[], object]]:
+            return [partial(run, r.argv(*command.split()), env=r.variables()) for r in (site.run, released)]
+
+        met = (
+            compare(f"--help: time, beside {WITH_KEYS}", time.perf_counter, sides("--help"))
+            <= MAX_HELP_EXTRA_S
+        )
         site.write()
         try:
             released("apply", "--yes").ok()
             for command in ("status", "url", "cli get a"):
-                sides = [
-                    partial(run, r.argv(*command.split()), env=r.variables()) for r in (site.run, released)
-                ]
-                title = f"{command}: processor time, beside {WITH_JOBS}"
-                met &= compare(title, processor_seconds, sides) <= MAX_COMMAND_RATIO
+                title = f"{command}: processor time, beside {WITH_KEYS}"
+                met &= compare(title, processor_seconds, sides(command)) <= MAX_COMMAND_EXTRA_S
         finally:
             site.destroy()
     return 0 if met else 3  # make bench tells this from a failure

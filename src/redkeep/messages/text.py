@@ -89,6 +89,10 @@ class Text(str):
         return str, (plain(self),)
 
 
+class Command(Text):
+    """A shell command that works as printed. It gets its own line in a finding's fix."""
+
+
 class Suggestion(Text):
     """What texts, errors and the output need of a ``Run`` (``model/advice.py``)."""
 

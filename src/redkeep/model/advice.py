@@ -15,8 +15,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import NamedTuple
 
-from redkeep.messages.text import Suggestion
-from redkeep.model.finding import Command
+from redkeep.messages.text import Command, Suggestion
 
 #: A ``Path`` is absolute in ``Run.argv``.
 Word = str | Path

@@ -7,14 +7,11 @@ from dataclasses import field
 from typing import Any, Literal, TypeVar
 
 from redkeep.messages import joined, tr
-from redkeep.messages.text import Suggestion, Text, advised, concatenated
+from redkeep.messages.text import Command as Command
+from redkeep.messages.text import Suggestion, advised, concatenated
 from redkeep.model.values import Value
 
 Severity = Literal["error", "warning", "info"]
-
-
-class Command(Text):
-    """A shell command that works as printed. It gets its own line in a finding's fix."""
 
 
 class Finding(Value):
