@@ -48,7 +48,10 @@ def test_edit_is_one_more_line_and_turns_no_check_off(site: Site) -> None:
         added = [line for line in status["suggestions"] if line not in before["suggestions"]]
         assert [key in line and "redkeep plan" in line for line in added] == [True] * bool(key)
     site.write(OF_THE_HOSTS["replicas"])
-    site.run("check").ok()
+    findings = site.run("check", "--json").ok().json["findings"]
+    assert [(f["severity"], f["evidence"]) for f in findings if f["rule"] == "config-drift"] == [
+        ("info", "an edit waits for apply: replicas")
+    ]
 
     change_by_hand(site)
     site.write(APPLIED)

@@ -307,6 +307,8 @@ class Checkup(Value):
     load_remedies: Mapping[str, Remedy] = field(default_factory=dict)
     #: says so if the deployment file is older than the one that a colleague has applied
     older_file: str = ""
+    #: the keys of the deployment file whose edit waits for ``apply``; the check is about the applied file
+    edited_keys: tuple[str, ...] = ()
     #: by node name, for servers that Redkeep manages
     unreplayable: Mapping[str, Unreplayable] = field(default_factory=dict)
     #: node name -> its data folder, if that folder was deleted or emptied

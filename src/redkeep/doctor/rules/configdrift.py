@@ -31,6 +31,14 @@ def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
             tr("get the current file, or write the applied values into this one"),
             why=tr("The deployment does not match its file."),
         )
+    elif checkup.edited_keys:
+        yield FindingDraft(
+            tr("the deployment file"),
+            tr("an edit waits for apply: {keys}", keys=listed(checkup.edited_keys)),
+            (tr("this shows what to do:"), Run("plan")),
+            severity="info",
+            why=tr("The other findings are about the file that was applied last."),
+        )
     groups: dict[tuple[str, tuple[str, ...], bool], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
         if diffs := list(setting_differences(node)):
