@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from tests.unit.planning.simulate import (
     Setup,
@@ -56,6 +56,9 @@ def scalings(draw: st.DrawFn) -> tuple[Setup, Setup]:
     if not shared:  # keep one host, or no host would have the deployment's record
         kept = (*after.spec.hosts, before.spec.hosts[0])
         after = Setup.of(Spec.model_validate(after.spec.model_dump() | {"hosts": kept}), engine)
+    # A file that takes a deployment from one network into two needs TLS, and apply refuses to turn that on at once.
+    modes = {state_of(setup, bare(setup)).addresses.address_mode for setup in (before, after)}
+    assume(len(modes) == 1)
     return before, after
 
 
