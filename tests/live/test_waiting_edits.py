@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from contextlib import closing
 
 import pytest
@@ -60,11 +62,27 @@ def test_edit_is_one_more_line_and_turns_no_check_off(site: Site) -> None:
     for text in (OF_THE_OPERATOR, *OF_THE_HOSTS.values()):
         site.write(text)
         status = site.run("status", "--json").json
-        assert (status["state"], status["problems"]) == ("degraded", problems), text
+        command = "apply" if text == OF_THE_OPERATOR else "plan"  # apply would carry out the edit too
+        assert (status["state"], status["problems"]) == (
+            "degraded",
+            [problems[0].replace("apply", command)],
+        ), text
+        assert status["health"]["problems"][0]["next_argv"][1] == command
     site.write(OF_THE_HOSTS["maxmemory"])
     findings = site.run("check", "--json").json["findings"]
     (repair,) = (finding for finding in findings if finding["rule"] == "deployment-degraded")
     assert "maxmemory-policy" in repair["evidence"]
+    assert repair["next_argv"][1] == "plan"
+
+
+@pytest.mark.long
+def test_hung_server_that_the_edit_removes_can_be_restarted(site: Site) -> None:
+    site.apply()
+    with closing(site.admin(site.port + 1)) as server:
+        os.kill(server.info()["process_id"], signal.SIGSTOP)
+    site.write(APPLIED.replace("replicas: 1", "replicas: 0"))
+    site.run("restart", f"local:{site.port + 1}", "--yes")
+    assert site.run("status", "--json").json["nodes"][1]["role"] == "replica"
 
 
 def test_release_sees_no_edit_in_todays_records(site: Site) -> None:

@@ -117,7 +117,6 @@ async def examine_deployment(
         },
         unreplayable={node.name: found for node, found in zip(servers, replays, strict=True)},
         older_file=older.what if older else "",
-        edited_keys=tuple(change.key for change in edited[0].edit.of_hosts),
         missing_folders={
             node.name: node.paths.data
             for node in state.desired.nodes

@@ -282,10 +282,12 @@ def _change_conditions(
     if not pending and any(node.name not in observed.views for node in state.desired.nodes):
         yield Condition("deployment", title, "unknown")
     else:
+        # apply would also carry out the edit that waits, or refuse it.
+        command = Run("plan" if deployment.from_record else "apply")
         problem = pending and tr(
-            "the deployment differs from its file: {apply} ({pending})", pending=pending, apply=Run("apply")
+            "the deployment differs from its file: {apply} ({pending})", pending=pending, apply=command
         )
-        yield Condition.unless(problem, "deployment", title, command=Run("apply"))
+        yield Condition.unless(problem, "deployment", title, command=command)
 
 
 def pending_steps(state: State, actions: Collection[str] | None = None) -> str:

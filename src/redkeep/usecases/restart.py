@@ -123,7 +123,10 @@ async def restart(
 
 
 def _select_nodes(state: State, requested: Sequence[str]) -> list[str]:
-    nodes = state.desired.nodes
+    nodes = (
+        *state.desired.nodes,
+        *(n for n in hung_nodes(state) if requested and n in state.desired.leaving),
+    )
     for word in requested:
         if not any(word in (n.name, n.host) for n in nodes):
             names = ", ".join(n.name for n in nodes[:6])

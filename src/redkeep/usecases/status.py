@@ -206,7 +206,8 @@ def _edit_line(spec: Spec, deployment: Session, state: State, *, is_busy: bool) 
     if older := older_file_risk(deployment, state):
         return older.what + "; " + older.next
     if deployment.spec != spec:
-        return joined(": ", [_OTHER_FORM, Run("plan")])
+        keys = listed(change.key for change in deployment.unfinished.edit(spec).of_hosts)
+        return joined(": ", [_OTHER_FORM, Run("plan")]) + (keys and " (" + keys + ")")
     edit, upgraded = deployment.edit, deployment.unfinished.upgraded
     if not (edit.waits or upgraded) or is_busy or lock_holder(state.observed)[1]:
         return ""

@@ -137,7 +137,9 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             listed(nodes),
             listed(reasons, limit=3, between="; "),
-            (tr("this command repairs the deployment:"), Run("apply")),
+            (tr("this shows what to do:"), Run("plan"))  # apply would also carry out the edit, or refuse it
+            if checkup.edited_keys
+            else (tr("this command repairs the deployment:"), Run("apply")),
             severity=None if broken else "warning",
             about=nodes,
             why=tr("The deployment does not match its file."),

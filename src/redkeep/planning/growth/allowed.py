@@ -178,7 +178,7 @@ def _unsupported(what: str, host: str, hint: str) -> RefusedError:
     with about(Path("NEW.yaml")):
         way = tr(
             ". Or write the change into a copy NEW.yaml, with another `name` and `port`. Then {apply}, and {migrate}",
-            apply=Run("apply"),
+            apply=Run("apply").conditional,
             migrate=Run("migrate", old),
         )
     return RefusedError(

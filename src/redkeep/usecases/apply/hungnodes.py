@@ -18,10 +18,11 @@ from redkeep.wire.client import NO_ANSWER
 
 
 def hung_nodes(state: State) -> list[DesiredNode]:
+    """Includes the nodes that an edit removes: their removal needs an answer too."""
     observed = state.observed
     return [
         node
-        for node in state.desired.nodes
+        for node in state.desired.all_nodes
         if node.host in observed.facts
         and isinstance(view := observed.nodes.get(node.name), Unreachable)
         and view.kind == "timeout"
