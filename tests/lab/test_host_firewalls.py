@@ -90,6 +90,10 @@ def test_ports_are_opened_for_the_applications_and_closed_again(
     assert status["state"] == "degraded"
     assert f"a11: {kind} blocks port 6379 from 10.0.0.0/8" in status["problems"][0]
     assert f"{kind} blocks port 6379" in site.run("check").text
+    for edit in ("drills: allowed", "allow_from: [192.0.2.0/24]"):
+        site.write(f"mode: standalone\n{edit}\n{ENGINE}", only=["a11"])
+        assert site.status()["problems"][0] == status["problems"][0]
+    site.write(f"mode: standalone\n{ENGINE}", only=["a11"])
     assert [step["action"] for step in site.apply()["steps"]] == ["open-ports"]
     assert reaches(lab, "a12", address)
     assert not reaches(lab, "cli", lab["a11"].public)
