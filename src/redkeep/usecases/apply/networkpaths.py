@@ -33,7 +33,8 @@ async def new_address_findings(deployment: Session, state: State, plan: Plan) ->
 
 async def probe_paths(deployment: Session, state: State, plan: Plan, targets: Collection[str]) -> list[Probe]:
     changes = {name: firewall_changes(state.desired, state.observed, name) for name in targets}
-    new_hosts = {name for name, facts in state.observed.facts.items() if not facts.identity}
+    # An interrupted apply can have prepared a new host, but not the firewalls of the others.
+    new_hosts = {name for name, f in state.observed.facts.items() if not (f.identity and f.started_folders)}
     wanted = [
         w
         for w in wanted_probes(deployment.spec, state.placement, state.addresses)
