@@ -57,6 +57,8 @@ PAUSE_SHARE = 0.8
 COMMAND_EXPIRY = 20
 #: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
 IDLE_LIMIT = 60.0
+#: Seconds to wait until new Sentinels know the others.
+_DISCOVERY_LIMIT = 10.0
 #: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
 PROMOTABLE_LIMIT = 25.0
 #: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. The Sentinel
@@ -235,6 +237,12 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
         poll=0.05,
     ):
         raise _refused(old, tr("the Sentinels have another failover in progress"))
+    if any(node.sentinel for node in context.desired.leaving):
+        await wait_for(
+            tr("the new Sentinels to find the others"),
+            lambda: _know_each_other(context),
+            stalled_after=_DISCOVERY_LIMIT,
+        )
     problems = []
     reversed_sentinels = context.desired.sentinels[::-1]
     for sentinel in sorted(reversed_sentinels, key=lambda n: n.host == old.host):
@@ -254,6 +262,15 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
             return sentinel
         problems.append(tr("{sentinel}: reports the primary as down", sentinel=sentinel.name))
     raise _refused(old, tr("no Sentinel has a quorum for a failover: ") + "; ".join(problems))
+
+
+async def _know_each_other(context: Context) -> bool:
+    """A Sentinel learns of the others from their messages, which they send every two seconds."""
+    running = [n for n in context.desired.all_nodes if n.sentinel and n.name in context.observed.views]
+    entries = context.desired.sentinel_entries(await context.fleet.views(running))
+    return all(
+        n.name == name or n.announced in entry.sentinels for name, entry in entries.items() for n in running
+    )
 
 
 async def _primary_flags(context: Context, sentinel: DesiredNode) -> str:
