@@ -107,3 +107,25 @@ def test_promote_needs_no_majority_and_returning_hosts_follow(
     site.wait_ok()
     assert {node["host"] for node in site.primaries()} == {survivor}
     assert values(site, survivor) == {"after"}
+
+
+@pytest.mark.parametrize("half", ["server", pytest.param("sentinel", marks=pytest.mark.long)])
+def test_promote_finishes_a_promotion_that_is_half_done(
+    fresh_lab: LabFactory, tmp_path: Path, half: str
+) -> None:
+    site = Site.at(fresh_lab(OLD), tmp_path)
+    survivor, gone = lose_majority(site, "sentinel")
+    site.write(FILES["sentinel"] + "accept_risk: [lost-writes]", only=OLD)
+    node, old = f"{survivor}:6379", site.lab[gone[0]].private
+    until(lambda: "redkeep promote" in str(site.status()["problems"]), seconds=90, what="the advice")
+    if half == "server":
+        site.run("cli", node, "REPLICAOF", "NO", "ONE").ok()
+    else:  # as if the command had ended after it had told the Sentinel
+        site.run("promote", node, "--yes").ok()
+        site.run("cli", node, "REPLICAOF", old, "6379").ok()
+    assert site.run("promote", node, "--yes", "--json").ok().json["replaced"]
+    write(site, survivor, "after")
+    for host in gone:
+        site.lab.power_on(host)
+    site.wait_ok()
+    assert values(site, survivor) == {"after"}

@@ -57,6 +57,8 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
         if is_primary(state.observed, node):
+            if watched := _still_watched(state):  # someone has promoted it behind the Sentinels' back
+                return await _without_majority(deployment, state, watched, node, approve, emit)
             return PromoteResult(node.name, None)
         old = failed_primary(state.desired, state.observed, node)
         approval = _question(state.desired, state.observed, old, node)
@@ -83,6 +85,14 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
                 history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
                 promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
         return PromoteResult(node.name, old.name, approval.applications)
+
+
+def _still_watched(state: State) -> DesiredNode | None:
+    """Returns the server on a host that is off, if Sentinels without a majority still name it as the primary."""
+    desired, observed = state.desired, state.observed
+    named = (desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values())
+    silent = next((node for node in named if node and node.host not in observed.facts), None)
+    return silent if silent and lacks_majority(desired, observed) else None
 
 
 async def _without_majority(
@@ -116,6 +126,8 @@ async def _without_majority(
             for node in successors.values()
             if not is_primary(now.observed, node)
         ]
+        if not steps and (watched := _still_watched(now)):
+            steps = [promotion_step(now.observed, new, watched)]
         return Round(
             Plan.of(steps), Context(deployment.fleet, now.desired, now.observed, approve, emit, passwords)
         )

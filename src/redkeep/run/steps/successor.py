@@ -117,11 +117,12 @@ async def _in_replication(context: Context, node: DesiredNode) -> None:
         if isinstance(view := views.get(n.name), NodeView) and view.role == "primary" and view.keys
     ]
     primary = primaries[0] if primaries else node
+    # The Sentinels first: if they still named the old primary, they would undo the promotion, with its writes.
+    if any(server != primary for server in named):
+        await point_sentinels_to(context, primary, reset=False)
     if not primaries:
         client = await context.fleet.client(node)
         await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
-    if any(server != primary for server in named):
-        await point_sentinels_to(context, primary, reset=False)
     await repoint_replicas(context, primary, [n for n, _ in desired.answering_servers(context.observed)])
 
 
