@@ -73,6 +73,11 @@ def test_edit_is_one_more_line_and_turns_no_check_off(site: Site) -> None:
     (repair,) = (finding for finding in findings if finding["rule"] == "deployment-degraded")
     assert "maxmemory-policy" in repair["evidence"]
     assert repair["next_argv"][1] == "plan"
+    assert ["apply"] not in [f.get("next_argv", [])[1:2] for f in findings if f["rule"] == "config-drift"]
+    site.mode = "sentinel"
+    site.write(APPLIED)
+    assert [p["next_argv"][1] for p in site.run("status", "--json").json["health"]["problems"]] == ["plan"]
+    site.mode = "standalone"
 
 
 @pytest.mark.long

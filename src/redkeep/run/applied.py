@@ -30,6 +30,7 @@ async def as_applied(session: Session, state: State) -> tuple[Session, State]:
         keyring=Keyring(session.local_state, secrets, saves=False),
         proxies=replace(session.proxies, spec=spec, connects=False),
         from_record=True,
+        hides_edit=True,
     )
     try:
         return applied, await current_state(applied)

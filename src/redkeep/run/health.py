@@ -283,7 +283,7 @@ def _change_conditions(
         yield Condition("deployment", title, "unknown")
     else:
         # apply would also carry out the edit that waits, or refuse it.
-        command = Run("plan" if deployment.from_record else "apply")
+        command = Run("plan" if deployment.hides_edit else "apply")
         problem = pending and tr(
             "the deployment differs from its file: {apply} ({pending})", pending=pending, apply=command
         )

@@ -117,6 +117,7 @@ async def open_deployment(
         members.read(local_state)  # refuse an unreadable file before anything is saved
         unfinished = Unfinished(hosts, layout, local_state)
         unfinished.load(records)
+        written = spec
         if as_running and unfinished.edit(spec).waits:
             spec = running_form(spec, records.identities.values())
         await load_from_hosts(local_state, records.secrets, hosts, layout)
@@ -144,6 +145,7 @@ async def open_deployment(
             Proxies(spec, fleet, local_state, approve if proxies else None),
             unfinished,
             temporary=base is not None,
+            hides_edit=spec != written,
         )
         yield deployment
         if deployment.may_change and systemd:

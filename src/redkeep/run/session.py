@@ -55,6 +55,8 @@ class Session:
     temporary: bool = False
     #: whether ``spec`` comes from the hosts' record, and not from ``file`` (``applied.py``)
     from_record: bool = False
+    #: whether ``spec`` leaves out an edit of ``file`` that waits for ``apply``
+    hides_edit: bool = False
     #: the guards of each ``begin_change``; the last one counts
     _guards: list[Callable[[], None]] = field(default_factory=list, init=False)
 

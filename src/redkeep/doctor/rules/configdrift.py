@@ -93,7 +93,7 @@ def _drift_fix(checkup: Checkup, nodes: list[Node], names: set[str], edited: boo
     if checkup.spec:
         return tr(
             "{apply} restores the values of the deployment file. To keep the running values, add them there first",
-            apply=Run("apply"),
+            apply=Run("apply").conditional if checkup.edited_keys else Run("apply"),
         )
     view = nodes[0].live_view
     if edited and view and names <= immutable_settings(view.engine):

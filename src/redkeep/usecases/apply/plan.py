@@ -22,6 +22,7 @@ from redkeep.model.values import Value
 from redkeep.planning.accountrights import account_lines
 from redkeep.planning.applicationchanges import (
     application_changes,
+    change_of_primary,
     locked_out_clients,
     lost_seeds_note,
     new_seeds_note,
@@ -293,6 +294,9 @@ def _notes(
     if (silent := state.observation.silent_members) and not existing:
         yield _starts_empty_note(spec, silent)
     yield from left_out_notes(deployment, state)
+    for step in steps:
+        if step.action == "replace-primary":
+            yield from change_of_primary(state.desired, step.args["lost"], step.node)
     yield limit_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():
         kernel = facts.kernel  # in a container, the kernel's settings are read-only
