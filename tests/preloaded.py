@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import ctypes
+import dataclasses
 import gc
 import importlib
 import json
@@ -160,8 +161,11 @@ def _serve(requests: socket.socket) -> None:
 def _do_lazy_work() -> None:
     """Each command would repeat this, and it does not depend on the environment."""
     from redkeep import hostscripts
+    from redkeep.model.values import Value
     from tests import advice
 
+    for cls in Value.__subclasses__():
+        dataclasses.fields(cls)
     folder = Path(hostscripts.__file__).parent
     for file in folder.rglob("*.sh"):
         hostscripts.script(str(file.relative_to(folder).with_suffix("")).removesuffix("/main"))

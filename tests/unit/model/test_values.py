@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import pickle
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import FrozenInstanceError, field, fields, replace
 
 import pytest
@@ -72,3 +73,19 @@ def test_values_have_all_features_of_dataclasses() -> None:
     assert Empty() == Empty()
     with pytest.raises(ValueError, match="not positive"):
         Positive(0)
+
+
+def test_subclass_can_be_used_first_and_by_several_threads() -> None:
+    for _ in range(20):
+
+        class Base(Value):
+            number: int
+            tags: list[str] = field(default_factory=list)
+
+        class Derived(Base):
+            more: int = 0
+
+        with ThreadPoolExecutor(8) as pool:
+            instances = list(pool.map(Derived, range(8)))
+        assert [(value.number, value.tags) for value in instances] == [(n, []) for n in range(8)]
+        assert Base(1) != Derived(1)
