@@ -21,12 +21,11 @@ def test_slow_promotion_starts_no_second_failover(tmp_path):
     try:
         old = deployment.admin(deployment.primary())
         base = Path(old.config_get("dir")["dir"]).parents[1]
-        sentinels = [deployment.admin(n["name"]) for n in deployment.nodes("sentinel")]
-        for (
-            sentinel
-        ) in sentinels:  # at the usual period of 2 s, only some pauses hold a message of each Sentinel
+        *others, leader = (deployment.admin(n["name"]) for n in deployment.nodes("sentinel"))
+        # At the usual period of 2 s, only some pauses hold the messages of a quorum. The leader keeps that period:
+        # after three silent periods it would close its links to the replicas, and find none to promote.
+        for sentinel in others:
             sentinel.execute_command("SENTINEL", "DEBUG", "PUBLISH-PERIOD", 200)
-        leader = sentinels[-1]
         pid = leader.info("server")["process_id"]
         logs = {log: log.stat().st_size for log in base.glob("sentinel-*/data/supervisor.log")}
         with deployment.writer() as writer, ThreadPoolExecutor() as pool:
