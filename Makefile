@@ -10,7 +10,7 @@ LOCK := requirements.txt
 # compiles everything anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install demo unit unit-newest docs site translations check test test-all histories sweep packages bench dist lock newest clean
+.PHONY: install demo unit unit-newest docs site translations check collect test test-all histories sweep packages bench dist lock newest clean
 
 install: $(VENV)/.installed
 
@@ -25,7 +25,7 @@ $(VENV)/.installed: $(LOCK) pyproject.toml src/redkeep/__init__.py translations/
 			echo "$(PYTHON) cannot make virtual environments; as root: apt-get install python3-venv" >&2; exit 1; \
 		fi; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes --requirement $(LOCK)
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes --requirement $(LOCK)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $@
 	@echo "installed: $(BIN)/redkeep"
@@ -36,7 +36,7 @@ demo: install
 
 # The quick tests, for while you write.
 unit: install
-	@$(BIN)/pytest -q -n 2 tests/unit
+	@$(BIN)/pytest -q -n 2 tests/unit $(UNIT_OPTIONS)
 
 # The quick tests on the newest installed Python, if it is newer than that of $(VENV). An empty NEWEST_PYTHON skips them.
 NEWEST_PYTHON ?= $(shell $(BIN)/python .ci/newestpython.py)
@@ -71,11 +71,16 @@ check: install
 # (START_FIRST in tests/conftest.py), and the quick unit tests start last.
 PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
-# Collects once before the workers start. Otherwise each worker would compile all test files.
+# Collects once before the workers start. Otherwise each worker would compile all test files. They report the errors.
+collect: install
+	@$(BIN)/pytest --collect-only -qq >/dev/null || true
+
+# These searches take half the time of the unit tests, so make test runs them on one Python only.
+SEARCHES = $(patsubst %,tests/unit/planning/test_%.py,machines migration_model resume resume_scale)
+
 test: install packages
-	@$(BIN)/pytest --collect-only -qq >/dev/null & $(MAKE) --no-print-directory check; status=$$?; wait; exit $$status
+	@$(MAKE) --no-print-directory -j 3 check collect unit-newest UNIT_OPTIONS='$(SEARCHES:%=--ignore=%)'
 	$(PYTEST_ALL) -m "not long"
-	@$(MAKE) --no-print-directory unit-newest
 
 # Also the long ones: whole changes of size, versions and hosts under load. It continues where it stopped on this commit;
 # PART names the files or folders for one run.

@@ -64,6 +64,8 @@ START_FIRST = (
     "tests/live/test_reshard_halfway.py",
     "tests/live/drill/test_drill.py",
     "tests/rescue/test_mysql.py",
+    "tests/unit/planning/test_machines.py",
+    "tests/unit/planning/test_migration_model.py",
     "tests/unit/planning/test_resume_scale.py",
 )
 

@@ -164,8 +164,8 @@ def test_sentinel_over_two_clouds_by_public_addresses(
 @pytest.mark.parametrize(
     ("distribution", "engine"),
     [
-        pytest.param("bookworm", REDIS, id="redis-7.0", marks=pytest.mark.long),
-        pytest.param("trixie", REDIS, id="redis-8.0"),
+        pytest.param("bookworm", REDIS, id="redis-7.0"),
+        pytest.param("trixie", REDIS, id="redis-8.0", marks=pytest.mark.long),
     ],
 )
 def test_standalone_server_keeps_its_keys_after_a_restart(
