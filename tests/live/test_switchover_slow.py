@@ -25,7 +25,8 @@ def test_slow_promotion_starts_no_second_failover(tmp_path):
         # At the usual period of 2 s, only some pauses hold the messages of a quorum. The leader keeps that period:
         # after three silent periods it would close its links to the replicas, and find none to promote.
         for sentinel in others:
-            sentinel.execute_command("SENTINEL", "DEBUG", "PUBLISH-PERIOD", 500)  # three outlast a pause
+            sentinel.execute_command("SENTINEL", "DEBUG", "PUBLISH-PERIOD", 400)  # three outlast a pause
+            sentinel.execute_command("SENTINEL", "DEBUG", "PING-PERIOD", 100)  # detection starts at a ping
         pid = leader.info("server")["process_id"]
         logs = {log: log.stat().st_size for log in base.glob("sentinel-*/data/supervisor.log")}
         with deployment.writer() as writer, ThreadPoolExecutor() as pool:
