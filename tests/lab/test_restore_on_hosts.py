@@ -47,7 +47,9 @@ def test_a_restore_ends_without_the_operator(fresh_lab: LabFactory, tmp_path: Pa
         with lab.inside("cli"):
             client = eventually(site.client)
             client.mset_nonatomic(KEYS)
-            client.eval("for i = 1, ARGV[1] do redis.call('SET', KEYS[1] .. i, i) end", 1, "{filler}", FILLER)
+            fill = "for i = ARGV[1], ARGV[2] do redis.call('SET', KEYS[1] .. i, i) end"
+            for done in range(0, FILLER, 10_000):  # one script would outlast the client's timeout
+                client.eval(fill, 1, "{filler}", done + 1, min(done + 10_000, FILLER))
         backup = site.run("backup", "now", "--json").ok().json["id"]
         with lab.inside("cli"):
             client.mset_nonatomic({"key:1": "mistake", "later": "v"})

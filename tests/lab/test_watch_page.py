@@ -82,7 +82,8 @@ def test_page_and_alert_give_one_cause_and_a_command_that_ends_the_outage(
         assert page.texts("#facts b") == ["3 of 3 answer", "3 of 3 answer", "None"]
         assert page.texts("#hosts b") == list(HOSTS)
         assert "No backups are scheduled" in page.text("#findings")
-        assert "–" not in page.texts("#trends b")
+        # The hit rate is unknown while the watch inspects keys, which is slow on a busy machine.
+        until(lambda: "–" not in page.texts("#trends b"), seconds=60, what="all figures")
         assert page.evaluate("state.traffic.hit_rate") < 0.5, "the looks of top and keys are no hits"
         for _ in views(page, tmp_path, "healthy"):
             assert not page.text("#trouble")
