@@ -15,13 +15,15 @@ export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 #include lib/supervisor.sh
 
 show() { [ -r "$1" ] && while IFS= read -r l || [ -n "$l" ]; do printf '%s\n' "$l"; done <"$1"; }
+first_line() { l=$(exec "$@" 2>/dev/null); [ -z "$l" ] || printf '%s\n' "${l%%
+*}"; }
 
 echo @os; show /etc/os-release
-echo @machine; uname -m; u=$(id -u); echo "$u"; cat /proc/sys/kernel/random/boot_id
+echo @machine; kernel=$(uname -rm); echo "${kernel##* }"; u=$(id -u); echo "$u"; cat /proc/sys/kernel/random/boot_id
 manager=supervise; [ "$MAY_USE_SYSTEMD" ] && [ -d /run/systemd/system ] && [ "$u" = 0 ] && manager=systemd
 echo $manager
 echo @libc; getconf GNU_LIBC_VERSION 2>/dev/null || ldd --version 2>&1 | head -n 1
-echo @versions; [ $manager != systemd ] || systemctl --version | head -n 1; bash --version 2>/dev/null | head -n 1
+echo @versions; [ $manager != systemd ] || first_line systemctl --version; first_line bash --version
 echo @selinux; show /sys/fs/selinux/enforce
 echo @memory; while read -r l; do
     case $l in MemTotal:* | SwapTotal:*) echo "$l" ;; SwapFree:*) echo "$l"; break ;; esac
@@ -40,7 +42,7 @@ echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd s
     command -v $t >/dev/null 2>&1 && echo $t
 done
 # Some containers have these programs, but no permission to use them. The nftables of Linux 3.10 lacks what Redkeep needs.
-if ! grep -q '^3[.]' /proc/sys/kernel/osrelease && nft list tables >/dev/null 2>&1; then
+if [ "${kernel%%.*}" != 3 ] && nft list tables >/dev/null 2>&1; then
     echo nft
 elif iptables -w -t mangle -S INPUT >/dev/null 2>&1; then
     echo iptables
@@ -138,7 +140,9 @@ else
     for n; do
         p=$(supervisor_of "$n") || continue
         echo "supervised $n" && note_displaced "$n" "$p"
-        for child in $(show "/proc/$p/task/$p/children"); do
+        children=
+        { read -r children <"/proc/$p/task/$p/children"; } 2>/dev/null
+        for child in $children; do
             maps="$maps /proc/$child/maps" processes="$processes $child:${n##*/}"
         done
     done

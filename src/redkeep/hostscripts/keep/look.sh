@@ -36,7 +36,8 @@ read_info() {
 # shellcheck disable=SC2034 # save_state reads the variables by name
 remember_info() {
     local id line others word online='ip=([^,]+),port=([0-9]+),state=online,.*lag=[01]($|,)'
-    id=$(field master_replid "$INFO")
+    read_field master_replid "$INFO"
+    id=$VALUE
     printf -v K_AT '%(%s)T' -1
     K_STOPPED='' K_REACHED=''
     if field_is role master "$INFO"; then
@@ -95,12 +96,31 @@ remember_sizes() {
     K_SIZES=$sizes
 }
 
+# is_unchanged STATE: true if the server's files show no change of that STATE since follow_start last asked the server.
+# This starts no process. At the default level, the log has each change but the first key.
+is_unchanged() {
+    local file files=(server.log)
+    if [ -n "$1" ] && [[ $1 != *,keys* ]]; then
+        if ! field_is aof_enabled 1 "$INFO"; then return 1; fi
+        files+=(appendonlydir/*.aof appendonly.aof)
+    fi
+    for file in "${files[@]}"; do
+        if [ ! kept/current/asked -nt "$file" ]; then return 1; fi
+    done
+}
+
 # follow_start: looks whenever the state of a server that has just started changes, until it has keys and replicates,
 # and for half a minute at least. The timer would be up to a minute late.
 follow_start() {
-    local name state last='' pause
+    local name state last='' pause=0.2 asked_at=0
     trap '' PIPE # a closed connection must not end this script
     while [ -e gate.boot ]; do
+        if [ $((SECONDS - asked_at)) -lt 5 ] && is_unchanged "$last"; then
+            sleep "$pause"
+            continue
+        fi
+        asked_at=$SECONDS
+        { : >kept/current/asked; } 2>/dev/null
         if read_info; then
             state=
             for name in role master_link_status master_replid; do

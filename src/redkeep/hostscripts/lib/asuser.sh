@@ -7,6 +7,11 @@ as_user() { # USER COMMAND...
     if [ -z "$as_user_name" ]; then
         "$@"
     else
-        setpriv --reuid="$(id -u "$as_user_name")" --regid="$(id -g "$as_user_name")" --clear-groups "$@"
+        if [ "${as_user_known-}" != "$as_user_name" ]; then # one lookup serves all later calls
+            as_user_uid=$(id -u "$as_user_name") || return
+            as_user_gid=$(id -g "$as_user_name") || return
+            as_user_known=$as_user_name
+        fi
+        setpriv --reuid="$as_user_uid" --regid="$as_user_gid" --clear-groups "$@"
     fi
 }

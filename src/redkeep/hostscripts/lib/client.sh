@@ -75,10 +75,10 @@ query() {
     shift
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD \
-            "$TIMEOUT" "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
+            exec "$TIMEOUT" "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
     else
         GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
-            "$TIMEOUT" "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
+            exec "$TIMEOUT" "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
     fi | tr -d '\r'
 }
 
@@ -106,13 +106,15 @@ query_all() {
 # own_server_listens: false if no process of this user listens on PORT, or one of another user does. While the server is
 # down, any user of the host can take its port, and must not get the password. A script that runs as root sets SERVER_UID.
 own_server_listens() {
-    local port owner found=1
+    local port owner listeners found=1
     [ -r /proc/net/tcp ] || return 0
     printf -v port '%04X' "$PORT"
+    # The kernel lists the listeners first (proc_net_tcp.rst). To list all connections too is costly.
+    listeners="1d; /:0000 0A /!q; /:$port 0*:0000 0A /p"
     while read -r _ _ _ _ _ _ _ owner _; do
         [ "$owner" = "${SERVER_UID:-$EUID}" ] || return 1
         found=0
-    done < <(exec grep -hsE ":$port 0+:0000 0A " /proc/net/tcp /proc/net/tcp6)
+    done < <(sed -n "$listeners" /proc/net/tcp; exec sed -n "$listeners" /proc/net/tcp6 2>/dev/null)
     return $found
 }
 

@@ -5,10 +5,21 @@ own_config() { case $1 in */sentinel-*) echo "$1/data/sentinel.conf" ;; *) echo 
 
 # program_of NODE_FOLDER: prints the program of its next start.
 program_of() {
-    { sed -n 's/^ExecStart=[^ ]*env \([^ ]*\) .*/\1/p' "/etc/systemd/system/redkeep-${BASE##*/}-${1##*/}.service"
-        # shellcheck source=/dev/null
-        for f in "$1"/conf/gate.env "$BASE"/[0-9]*/conf/gate.env; do [ ! -r "$f" ] || eval "$(grep ^SERVER= "$f")"'; echo "$SERVER"'; done
-    } 2>/dev/null | grep -m 1 .
+    for f in "/etc/systemd/system/redkeep-${BASE##*/}-${1##*/}.service" "$1"/conf/gate.env "$BASE"/[0-9]*/conf/gate.env; do
+        if [ ! -r "$f" ]; then continue; fi
+        while read -r line; do
+            case $line in
+                ExecStart=*'env '*) SERVER=${line#*env }; SERVER=${SERVER%% *} ;;
+                SERVER=*) eval "$line" ;;
+                *) continue ;;
+            esac
+            if [ "$SERVER" ]; then
+                echo "$SERVER"
+                return
+            fi
+        done <"$f"
+    done
+    return 1
 }
 
 # rejected_line NODE_FOLDER: prints the number and the first word of the first line that the program refuses. The rest

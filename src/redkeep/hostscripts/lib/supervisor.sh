@@ -2,8 +2,10 @@
 # Prints the process ID of the supervisor (supervise.sh) of a node folder. Fails if it does not run, or is a zombie.
 supervisor_of() { # NODE_FOLDER
     if [ -e "$1/data/supervisor.pid" ]; then
-        pid=$(cat "$1/data/supervisor.pid" 2>/dev/null) && stat=$(cat "/proc/$pid/stat" 2>/dev/null) &&
-            [ "${stat##*) Z }" = "$stat" ] && echo "$pid"
+        pid='' stat=''
+        { read -r pid <"$1/data/supervisor.pid" || :; read -r stat <"/proc/${pid:-none}/stat" || :; } 2>/dev/null
+        case $stat in '' | *') Z '*) return 1 ;; esac
+        echo "$pid"
         return
     fi
     # The file is also missing if the data folder was deleted while the server runs. Other users' processes do not count.
