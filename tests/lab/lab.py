@@ -65,12 +65,10 @@ class Lab:
         self._layers, self._shared = layers, shared
         prepare(host.distribution for host in self.hosts.values())
         cgroups.sweep()
-        _sweep_directories()
         self._instance = f"{os.getpid()}-{secrets.token_hex(3)}"
         limited = [cgroups.memory_group(self._instance)] if memory else []
         self.directory = Path(tempfile.gettempdir()) / f"{_PREFIX}{self._instance}"
-        self.directory.mkdir(mode=0o700)
-        self._lock = _lock(self.directory)
+        self._lock = claim_directory(self.directory)
         self._groups = [*cgroups.lab_groups(self._instance), *limited]
         self._keeper = self._start_keeper()
         self._children = ExitStack()
@@ -340,6 +338,15 @@ class Lab:
         self._children.enter_context(server)
 
 
+def claim_directory(directory: Path) -> int:
+    """Creates and locks a lab's directory. Labs take turns, because a new directory without a lock looks abandoned."""
+    with (directory.parent / f"{_PREFIX}{os.geteuid()}.lock").open("w") as turn:
+        fcntl.flock(turn, fcntl.LOCK_EX)
+        _sweep_directories(directory.parent)
+        directory.mkdir(mode=0o700)
+        return _lock(directory)
+
+
 def _lock(directory: Path) -> int:
     """Marks a lab's directory as in use while the returned descriptor is open. The keeper inherits it."""
     descriptor = os.open(directory, os.O_RDONLY)
@@ -351,9 +358,9 @@ def _lock(directory: Path) -> int:
     return descriptor
 
 
-def _sweep_directories() -> None:
+def _sweep_directories(parent: Path) -> None:
     """Removes the directories of labs whose keeper was killed together with pytest."""
-    for directory in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*-*"):
+    for directory in parent.glob(f"{_PREFIX}*-*"):
         try:
             lock = _lock(directory)
         except OSError:
