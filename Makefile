@@ -1,4 +1,4 @@
-# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-all | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
+# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-hosts | test-all | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -10,7 +10,7 @@ LOCK := requirements.txt
 # compiles everything anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install demo unit unit-newest docs site translations check collect test test-all histories sweep packages bench dist lock newest clean
+.PHONY: install demo unit unit-newest docs site translations check prepare test test-hosts test-all histories sweep packages bench dist lock newest clean
 
 install: $(VENV)/.installed
 
@@ -36,7 +36,7 @@ demo: install
 
 # The quick tests, for while you write.
 unit: install
-	@$(BIN)/pytest -q -n 2 tests/unit $(UNIT_OPTIONS)
+	@$(BIN)/pytest -q -n 2 --tier=quick tests/unit $(UNIT_OPTIONS)
 
 # The quick tests on the newest installed Python, if it is newer than that of $(VENV). An empty NEWEST_PYTHON skips them.
 NEWEST_PYTHON ?= $(shell $(BIN)/python .ci/newestpython.py)
@@ -67,25 +67,31 @@ check: install
 	$(BIN)/lint-imports
 	$(BIN)/python .ci/shellcheck.py
 
-# Runs six files at a time, also on two cores, because many tests wait for a failover. The slowest files start first
-# (START_FIRST in tests/conftest.py), and the quick unit tests start last.
-PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
+# The three tiers: tests/tiers.py. Six files run at a time, also on two cores, because many tests wait for a failover.
+BEGAN := $(shell date +%s)
+TIER = $(BIN)/pytest -q -n 6 --dist loadfile --no-loadscope-reorder --durations=10 --began=$(BEGAN)
 
-# Collects once before the workers start. Otherwise each worker would compile all test files. They report the errors.
-collect: install
-	@$(BIN)/pytest --collect-only -qq >/dev/null || true
+# Downloads the bundled programs, and compiles the tests before several workers would. The workers report any error.
+prepare: install
+	@$(BIN)/python -m tests.live.servers
+	@$(BIN)/pytest --tier=quick --collect-only -qq >/dev/null || true
 
-# These searches take half the time of the unit tests, so make test runs them on one Python only.
-SEARCHES = $(patsubst %,tests/unit/planning/test_%.py,machines migration_model resume resume_scale)
+test: install
+	@$(MAKE) --no-print-directory -j 2 check prepare
+	$(TIER) --tier=quick -n 4
 
-test: install packages
-	@$(MAKE) --no-print-directory -j 3 check collect unit-newest UNIT_OPTIONS='$(SEARCHES:%=--ignore=%)'
-	$(PYTEST_ALL) -m "not long"
+test-hosts: install
+	@[ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null || { \
+		echo "make test-hosts needs root on Debian: it installs packages and starts whole hosts" >&2; exit 1; }
+	@$(MAKE) --no-print-directory packages PACKAGES='$(HOST_PACKAGES)'
+	$(TIER) --tier=hosts
 
-# Also the long ones: whole changes of size, versions and hosts under load. It continues where it stopped on this commit;
-# PART names the files or folders for one run.
-test-all: install packages check
-	$(PYTEST_ALL) --hypothesis-profile thorough -p tests.progress --continue=build/test-all $(PART)
+# PART=3/12 is the third of twelve parts. A run continues where it stopped on this commit.
+LONG_OPTIONS = $(PART:%=--part=%) --hypothesis-profile=thorough
+test-all: install
+	@case '$(PART)' in '' | [1-9]/12 | 1[012]/12) ;; *) echo "PART must be one of 1/12 to 12/12" >&2; exit 1 ;; esac
+	@$(MAKE) --no-print-directory packages unit-newest UNIT_OPTIONS='$(LONG_OPTIONS)'
+	$(TIER) --tier=long $(LONG_OPTIONS) -p tests.progress --continue=build/test-all
 
 # Random operations and faults on real servers: tests/histories/README.md
 MINUTES ?= 10
@@ -98,15 +104,17 @@ sweep: install packages
 	$(BIN)/pytest -n 4 tests/sweep/test_cuts.py
 
 # What tests use: the bundled server, Debian's packages of other servers, and what the lab's hosts are made of.
+HOST_PACKAGES := tests/packages.txt tests/lab/packages.txt
+PACKAGES := $(HOST_PACKAGES) tests/packages-long.txt
 packages: install
 	@if [ "$$(id -u)" != 0 ]; then \
 		echo "not root: the tests that need whole hosts (marker lab) and Debian's servers are skipped"; \
 	elif ! command -v apt-get >/dev/null; then \
 		echo "no apt-get: the tests that need Debian's packages are skipped"; \
 	else \
-		sh tests/install-packages.sh $$(cat tests/packages.txt tests/lab/packages.txt 2>/dev/null | sed 's/#.*//'); \
+		sh tests/install-packages.sh $$(sed 's/#.*//' $(PACKAGES)); \
 	fi
-	@$(BIN)/python -m tests.live.servers
+	@$(BIN)/python -m tests.live.servers redis-6.2 redis-8
 
 BENCHMARKS = startup.py 'creation.py --rounds 3' 'check.py --rounds 3' 'reshard.py --rounds 1 --keys 200000' \
 	'keys.py --keys 200000'
@@ -134,7 +142,7 @@ lock: install
 	$(LOCK_NEWEST) --output-file requirements.txt
 	$(BIN)/python -m redkeep.install.condaforge.pin
 
-# All tests with the newest versions, in an environment of their own. Where they pass, make lock takes them over.
+# make test with the newest versions, in an environment of their own. Where they pass, make lock takes them over.
 newest: install
 	@mkdir -p build
 	$(LOCK_NEWEST) --output-file build/newest.txt

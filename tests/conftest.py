@@ -11,12 +11,12 @@ import tempfile
 import uuid
 import warnings
 from collections.abc import Generator
-from fnmatch import fnmatch
-from functools import partial
 from pathlib import Path
 
 import pytest
 from hypothesis import settings
+
+pytest_plugins = ["tests.tiers"]
 
 #: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
 #: caused by the change under test. Other runs use random examples.
@@ -100,7 +100,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Orders the files so that all cores stay busy, and marks the tests in ``long.txt`` as ``long``.
+    """Orders the files so that all cores stay busy.
 
     The tests of some folders mostly compute (``lab``), and those of others mostly wait (``live/doctor``). So the files
     of each folder are spread evenly over the run. The quick unit tests come last.
@@ -117,14 +117,3 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             position[item.path],
         )
     )
-    long, needed = listed_tests("long.txt"), listed_tests("datasafety.txt")
-    for item in items:
-        matches = partial(fnmatch, item.nodeid)
-        if any(map(matches, long)) and not any(map(matches, needed)):
-            item.add_marker("long")
-
-
-def listed_tests(file: str) -> list[str]:
-    """Returns the lines of a list of tests, as shell patterns for their IDs."""
-    lines = (ROOT / "tests" / file).read_text().splitlines()
-    return [f"tests/{line}*" for line in lines if line and not line.startswith("#")]

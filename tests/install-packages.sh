@@ -9,7 +9,7 @@ for package in "$@"; do
 done
 [ -n "$missing" ] || exit 0
 
-echo "installing:$missing"
+echo "installing these Debian packages:$missing"
 export DEBIAN_FRONTEND=noninteractive
 
 # Debian starts a server as soon as it is installed, on a port that tests may need.

@@ -23,7 +23,8 @@ from tests.clients.stage import VARIANTS, Mode, Stage, staged, until
     params=[
         "cluster",
         "sentinel-tls",
-        *(pytest.param(k, marks=pytest.mark.long) for k in ("sentinel", "sentinel-account")),
+        "sentinel",
+        "sentinel-account",
     ],
 )
 def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:

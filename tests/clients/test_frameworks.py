@@ -192,15 +192,14 @@ def running(project: Project, stage: Stage, folder: Path, *options: str) -> Iter
     [
         "sentinel-tls",
         "cluster",
-        *(
-            pytest.param(k, marks=pytest.mark.long)
-            for k in ("standalone", "sentinel-account", "standalone-account")
-        ),
+        "standalone",
+        "sentinel-account",
+        "standalone-account",
     ],
 )
 @pytest.mark.parametrize(
     "projects",
-    [QUICK, *(pytest.param(group, marks=pytest.mark.long) for group in (RARE, SPRING))],
+    [QUICK, RARE, SPRING],
     ids=["quick", "rare", "spring"],
 )
 def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
@@ -235,7 +234,6 @@ def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str,
             wait_healthy({n: len(p.lines) for n, p in programs.items()})
 
 
-@pytest.mark.long
 def test_frameworks_keep_to_the_prefix_of_their_account(tmp_path: Path) -> None:
     with staged("standalone", tmp_path, VARIANTS["prefix"]) as stage:
         for project in (p for p in QUICK if p.name in ("celery", "bullmq") and not p.missing()):

@@ -24,7 +24,7 @@ from tests.clients.stage import Stage, staged, until
 from tests.clients.test_frameworks import QUICK, RARE, RunningProgram, running
 from tests.ports import free_block
 
-pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(2400)]
 
 NAMES = ("spring-session", "redisson", "celery", "rq", "bullmq", "sidekiq")
 PROJECTS = {p.name: p for p in (*QUICK, *RARE) if p.name in NAMES}

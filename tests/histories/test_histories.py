@@ -21,10 +21,8 @@ from .script import History, Step
 from .setups import EDITS, first_file
 
 KEPT = sorted(Path(__file__).with_name("kept").glob("*.history"))
-#: `make test` runs those of the fixed seeds. They are stored as text, so that a new kind of step does not change them.
-REPLAYS = [
-    pytest.param(f, id=f.stem, marks=[] if f.stem.startswith("seed-") else pytest.mark.long) for f in KEPT
-]
+#: Those of the fixed seeds are stored as text, so that a new kind of step does not change them.
+REPLAYS = [pytest.param(f, id=f.stem) for f in KEPT]
 
 NO_DEPLOYMENT = "changes no deployment"
 LEFT_OUT_COMMANDS = {
@@ -150,7 +148,6 @@ def test_kept_history_has_known_steps(file: Path) -> None:
 
 
 @pytest.mark.live
-@pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
 def test_each_fault_has_one_first_advice(mode: str, tmp_path: Path) -> None:

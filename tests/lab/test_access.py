@@ -85,7 +85,6 @@ def test_deleting_the_local_state_changes_nothing(fresh_lab: LabFactory, tmp_pat
     assert site.apply()["steps"] == []
 
 
-@pytest.mark.long  # tests/live/installers/test_tarball.py also tests builds
 @pytest.mark.timeout(1200)
 def test_server_is_built_from_a_tarball_on_the_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     archive = redislite("6.2.912183")

@@ -11,7 +11,7 @@ import pytest
 from .conftest import LabFactory
 from .site import NAME, Site, eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 
 
 def deploy(

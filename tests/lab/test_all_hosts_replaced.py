@@ -14,12 +14,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.live]
 KEYS = [f"key:{number}" for number in range(100)]
 
 
+@pytest.mark.safety("standalone-*")
 @pytest.mark.parametrize(
     ("mode", "old", "new"),
     [
         ("standalone", ["a11"], ["a12"]),
-        pytest.param("sentinel", ["a11", "a12", "a13"], ["a14", "a15", "a16"], marks=pytest.mark.long),
-        pytest.param("cluster", ["a11", "a12", "a13"], ["a14", "a15", "a16"], marks=pytest.mark.long),
+        ("sentinel", ["a11", "a12", "a13"], ["a14", "a15", "a16"]),
+        ("cluster", ["a11", "a12", "a13"], ["a14", "a15", "a16"]),
     ],
 )
 def test_data_moves_to_the_new_hosts(
@@ -58,6 +59,7 @@ def test_plan_says_that_the_servers_start_empty_if_the_earlier_host_is_silent(
     assert "start EMPTY" in said
 
 
+@pytest.mark.safety
 def test_an_earlier_host_that_is_slow_is_waited_for(fresh_lab, tmp_path):
     site, text = Site.at(fresh_lab(["a11", "a12"]), tmp_path), "mode: standalone\nengine: {source: package}"
     site.write(text, only=["a11"])

@@ -8,15 +8,14 @@ import redis
 from .site import Site, eventually
 
 pytestmark = pytest.mark.timeout(1200)
-LONG = pytest.mark.long
 
 
 @pytest.mark.parametrize(
     ("mode", "off"),
     [
         ("sentinel", "a11"),
-        pytest.param("cluster", "a13", marks=LONG),
-        pytest.param("standalone\nreplicas: 2", "a13", marks=LONG),
+        ("cluster", "a13"),
+        ("standalone\nreplicas: 2", "a13"),
     ],
 )
 def test_a_host_that_missed_an_edit_is_named_and_brought_up_to_date(fresh_lab, tmp_path, mode, off):

@@ -17,8 +17,6 @@ from .conftest import LabFactory
 from .doctoring import findings_in
 from .site import Site, eventually
 
-pytestmark = pytest.mark.long
-
 HOSTS = ("a11", "a12", "a13", "b21")
 ENGINES = [
     pytest.param(("bookworm", "redis"), id="redis-7.0"),

@@ -16,7 +16,7 @@ from .conftest import LabFactory
 from .site import Site, eventually, unit
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.timeout(1800)]
 
 HOSTS, NEIGHBOUR, PASSWORD = ("a11", "a12", "a13"), "a14", "Root-密码-4711"
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from .conftest import LabFactory
 from .site import Site, eventually
 
@@ -13,7 +11,6 @@ PASSWORD = "a-long-password-of-the-lab-0123456789"
 SETTINGS = f"bind 0.0.0.0\\nrequirepass {PASSWORD}\\ncrash-memcheck-enabled no\\n"
 
 
-@pytest.mark.long
 def test_crashes_are_found_with_ssh_and_after_init_from(lab_factory: LabFactory, tmp_path) -> None:
     lab = lab_factory({"a11": "bookworm"}, layers=["redis"])
     lab.exec("a11", f"printf '{SETTINGS}' >> /etc/redis/redis.conf; systemctl restart redis-server")

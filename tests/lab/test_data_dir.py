@@ -41,6 +41,7 @@ def files_in(lab: Lab, host: str, folder: str) -> list[str]:
     return lab.exec(host, f"find {folder} -type f", check=False).stdout.split()
 
 
+@pytest.mark.safety
 def test_a_server_waits_for_its_disk(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = site_with_disks(fresh_lab, tmp_path, "a11")
     lab = site.lab
@@ -79,7 +80,6 @@ def test_a_server_waits_for_its_disk(fresh_lab: LabFactory, tmp_path: Path) -> N
     )
 
 
-@pytest.mark.long
 def test_moves_that_cannot_work_leave_the_server_and_its_keys(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = site_with_disks(fresh_lab, tmp_path, "a11")
     lab = site.lab
@@ -123,7 +123,6 @@ def test_moves_that_cannot_work_leave_the_server_and_its_keys(fresh_lab: LabFact
     assert files_in(lab, "a11", "/srv /data /home/redis") == []
 
 
-@pytest.mark.long
 def test_a_running_deployment_moves_with_its_backups(fresh_lab: LabFactory, tmp_path: Path) -> None:
     hosts = ("a11", "a12", "a13")
     site = site_with_disks(fresh_lab, tmp_path, *hosts)

@@ -116,10 +116,9 @@ def check_connection_leak(site: Site) -> None:
         assert site.client().set("after", "the leak")
 
 
-# `make test` runs one engine per mode, which covers both engines. `make test-all` runs the rest.
 CLUSTERS = [
     pytest.param("bookworm", REDIS, id="redis-7.0"),
-    pytest.param("trixie", VALKEY, id="valkey-8.1", marks=pytest.mark.long),
+    pytest.param("trixie", VALKEY, id="valkey-8.1"),
 ]
 
 
@@ -139,9 +138,9 @@ def test_cluster_on_six_hosts_for_clients_on_the_internet(
 
 
 SENTINELS = [
-    pytest.param("bookworm", REDIS, id="redis-7.0", marks=pytest.mark.long),
+    pytest.param("bookworm", REDIS, id="redis-7.0"),
     pytest.param("trixie", VALKEY, id="valkey-8.1"),
-    pytest.param("forky", VALKEY, id="valkey-9.1", marks=pytest.mark.long),
+    pytest.param("forky", VALKEY, id="valkey-9.1"),
 ]
 
 
@@ -161,11 +160,12 @@ def test_sentinel_over_two_clouds_by_public_addresses(
         check_rewrite_and_restart(site)
 
 
+@pytest.mark.hosts("redis-7.0")
 @pytest.mark.parametrize(
     ("distribution", "engine"),
     [
         pytest.param("bookworm", REDIS, id="redis-7.0"),
-        pytest.param("trixie", REDIS, id="redis-8.0", marks=pytest.mark.long),
+        pytest.param("trixie", REDIS, id="redis-8.0"),
     ],
 )
 def test_standalone_server_keeps_its_keys_after_a_restart(

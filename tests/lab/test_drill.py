@@ -15,8 +15,6 @@ from .conftest import LabFactory
 from .site import Site, eventually, unit
 from .test_deploy import REDIS, SIX, TWO_CLOUDS, deployed, hosts_with
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(scope="module")
 def cluster(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:

@@ -8,7 +8,7 @@ from tests.writing import access_of, writing
 
 from .site import Site
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.timeout(1800)]
 HOSTS = ("a11", "a12", "a13")
 ACCOUNT = "persistence: rdb+aof\naccounts: {shop: {}}\n"
 

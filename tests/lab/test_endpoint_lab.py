@@ -13,7 +13,7 @@ from .application import HOST, HostWriter, Sessions, one_address, write_file
 from .conftest import LabFactory
 from .site import Site, eventually
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.long]
+pytestmark = [pytest.mark.timeout(900)]
 
 SERVERS = ["a11", "a12", "a13"]
 SENTINEL = "mode: sentinel\nengine: {source: bundled}"

@@ -19,7 +19,7 @@ from tests.source_mirror import future_valkey, publish
 from .conftest import LabFactory
 from .site import Site, unit
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 ONE = "mode: standalone\naccept_risk: true\n"
 TWO = "mode: standalone\nreplicas: 1\n"

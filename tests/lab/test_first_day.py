@@ -10,6 +10,7 @@ from .conftest import LabFactory
 from .site import Site
 
 
+@pytest.mark.hosts
 def test_init_and_apply_give_a_working_deployment_in_two_clouds(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -31,7 +32,6 @@ def test_init_and_apply_give_a_working_deployment_in_two_clouds(
     assert f"ERRORS\n  host-down  {primary}\n" in results["check"].stdout, results["check"].transcript
 
 
-@pytest.mark.long
 def test_apply_updates_outdated_package_lists(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """The apt lists in a cloud's image refer to files that the mirror has deleted."""
     lab = fresh_lab({"a11": "bookworm"})

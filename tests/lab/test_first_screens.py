@@ -7,6 +7,7 @@ import pytest
 
 from redkeep.messages.columns import width
 from redkeep.planning.hostfiles.layout import Layout
+from tests.pairing import paired
 from tests.terminal import at_terminal
 
 from .site import NAME, Site
@@ -16,8 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 HOSTS = ["a11", "a12", "a13"]
 
 
-@pytest.mark.parametrize("language", ["en", "zh"])
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+@pytest.mark.parametrize(("mode", "language"), paired(["sentinel", "cluster"], ["en", "zh"]), ids=str)
 def test_the_first_plan_fits_a_screen(three, tmp_path, mode, language):
     site = Site.at(three, tmp_path)
     site.write(

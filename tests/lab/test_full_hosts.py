@@ -17,7 +17,6 @@ from .site import Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 
 pytestmark = pytest.mark.timeout(2400)
-long = pytest.mark.long
 
 #: Writes small random values, until the server refuses the script.
 FILL = "for i = 0, 1999 do redis.call('SET', KEYS[1] .. ARGV[1] + i, ARGV[2]:sub(i * 100 + 1, i * 100 + 100)) end"
@@ -71,11 +70,12 @@ def restore_on_the_hosts(site, *words):
     return result.json
 
 
+@pytest.mark.safety("standalone-*-False")
 @pytest.mark.parametrize(
     ("mode", "memory", "whole"),
     [
         ("standalone", 530 << 20, False),
-        *(pytest.param(mode, ONE_GB, True, marks=long) for mode in ("standalone", "sentinel", "cluster")),
+        *((mode, ONE_GB, True) for mode in ("standalone", "sentinel", "cluster")),
     ],
 )
 def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory, whole):
@@ -134,7 +134,6 @@ def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory
     assert kills_for_memory(lab) == 0
 
 
-@long
 def test_a_full_server_grows_into_a_cluster_on_the_same_hosts(fresh_lab, tmp_path):
     lab = fresh_lab(["a11", "a12", "a13"], layers=["redis"], memory=530 << 20)
     site = Site.at(lab, tmp_path)

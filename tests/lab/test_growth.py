@@ -13,7 +13,7 @@ from .site import NAME, Site, eventually, unit
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 from .test_host_firewalls import reaches, start, switch_on
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.timeout(2400)]
 
 HOSTS, APPLICATION = ("a11", "a12", "a13"), "a14"
 ENGINES = {"redis": "{flavor: redis, source: package}", "valkey": "{flavor: valkey, source: bundled}"}

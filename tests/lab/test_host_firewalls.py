@@ -70,7 +70,6 @@ def reaches(lab: Lab, source: str, address: str, port: int = 6379) -> bool:
         return connection.connect_ex((address, port)) == 0
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", COMMANDS)
 def test_ports_are_opened_for_the_applications_and_closed_again(
@@ -127,7 +126,6 @@ def test_ports_are_opened_for_the_applications_and_closed_again(
     assert ("192.0.2.9" if kind == "iptables" else "192.0.2.7") in left
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", COMMANDS)
 def test_init_and_apply_work_behind_a_firewall(fresh_lab: LabFactory, tmp_path: Path, kind: str) -> None:
@@ -154,7 +152,6 @@ def test_init_and_apply_work_behind_a_firewall(fresh_lab: LabFactory, tmp_path: 
     assert not reaches(lab, "cli", public, 7006)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_new_and_removed_hosts_change_the_rules_of_the_others(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = start(fresh_lab, "ufw", "a11", "a12", "a13")

@@ -123,7 +123,6 @@ def take_away(site: Site, mode: str, fault: str) -> str:
     return absent
 
 
-@pytest.mark.long
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("fault", ["replica-off", "primary-off", "frozen"])
 @pytest.mark.parametrize("mode", MODES)

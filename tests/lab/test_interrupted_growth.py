@@ -9,7 +9,7 @@ import pytest
 from .conftest import LabFactory
 from .site import NAME, Site
 
-pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
 def test_own_firewall_that_was_written_but_not_loaded_blocks_no_apply(

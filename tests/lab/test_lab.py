@@ -286,8 +286,8 @@ INSTALL = "export DEBIAN_FRONTEND=noninteractive; apt-get -q update && apt-get -
         ("trixie", "redis", "v=8.0."),
         ("trixie", "valkey", "v=8.1."),
         # forky needs a third image, which takes minutes to build.
-        pytest.param("forky", "redis", "v=8.0.", marks=pytest.mark.long),
-        pytest.param("forky", "valkey", "v=9.1.", marks=pytest.mark.long),
+        ("forky", "redis", "v=8.0."),
+        ("forky", "valkey", "v=9.1."),
     ],
 )
 def test_apt_installs_a_running_server(

@@ -189,7 +189,6 @@ def test_deploys_through_sudo_with_a_password_requiretty_and_a_noisy_profile(two
     run("destroy", "--yes", env=askpass(run, NEW_PASSWORD)).ok()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("method", ["password", "keyboard-interactive"])
 def test_expired_password_is_changed(two: Lab, run: Redkeep, method: str) -> None:
     settings = f"AuthenticationMethods {method}\nKbdInteractiveAuthentication yes\nUsePAM yes"
@@ -211,7 +210,6 @@ def test_expired_password_is_changed(two: Lab, run: Redkeep, method: str) -> Non
         two.exec("a11", f"cp /root/sshd.conf {file}; systemctl restart ssh")
 
 
-@pytest.mark.long
 def test_jump_host_with_a_password(two: Lab, run: Redkeep) -> None:
     config = f"Host inner\n HostName {two['a12'].private}\n User root\n ProxyJump {two['a11'].ssh}\n"
     (run.folder / "home/.ssh/config").write_text(config)
@@ -239,7 +237,6 @@ def test_missing_programs_are_named_before_any_change(two: Lab, run: Redkeep) ->
         two.exec("a11", "mv /hidden/* /usr/bin; rmdir /hidden")
 
 
-@pytest.mark.long
 def test_hosts_with_a_chinese_locale_and_a_profile_that_prints(
     fresh_lab: Callable[..., Lab], tmp_path: Path
 ) -> None:
@@ -254,7 +251,6 @@ def test_hosts_with_a_chinese_locale_and_a_profile_that_prints(
     assert run("status", "--json").ok().json["state"] == "ok"
 
 
-@pytest.mark.long
 def test_upload_at_one_megabit_keeps_the_lock(fresh_lab: Callable[..., Lab], tmp_path: Path) -> None:
     lab = fresh_lab(["a11", "a12"])
     run = replace(computer(lab, tmp_path), timeout=900)
@@ -280,7 +276,6 @@ def test_upload_at_one_megabit_keeps_the_lock(fresh_lab: Callable[..., Lab], tmp
     run("apply", "--yes").ok()
 
 
-@pytest.mark.long
 def test_check_and_rescue_ask_too(two: Lab, run: Redkeep) -> None:
     host = two["a11"]
     for arguments in (

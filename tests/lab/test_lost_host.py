@@ -17,6 +17,7 @@ BUNDLED = "engine: {flavor: valkey, source: bundled}\naccept_risk: true"
 UNFINISHED = "/var/lib/redkeep/shop/unfinished.json"
 
 
+@pytest.mark.safety
 def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -59,7 +60,6 @@ def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
     assert site.apply()["steps"] == [], "the lost host must no longer be a member"
 
 
-@pytest.mark.long
 def test_host_can_be_removed_right_after_its_power_is_cut(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: the primary lists the dead replica for a minute, so Sentinels found it again after a reset."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)

@@ -26,7 +26,7 @@ CLUSTER = "mode: cluster\nengine: {flavor: redis, source: package}\nreplicas: 0\
 
 @pytest.mark.parametrize(
     "text",
-    [pytest.param(STANDALONE, marks=pytest.mark.long, id="standalone"), pytest.param(CLUSTER, id="cluster")],
+    [pytest.param(STANDALONE, id="standalone"), pytest.param(CLUSTER, id="cluster")],
 )
 def test_a_server_in_a_private_network_moves_to_another_host(
     fresh_lab: LabFactory, tmp_path: Path, text: str
@@ -58,7 +58,6 @@ def test_a_server_in_a_private_network_moves_to_another_host(
     assert site.apply()["changed"] is False
 
 
-@pytest.mark.long
 def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Debian 13 has Valkey 8, which ``tests/live/migrate/test_migrate_versions.py`` cannot download."""
     lab = fresh_lab({"a11": "trixie", "a12": "bookworm"})
@@ -90,7 +89,6 @@ def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_p
     assert "me" in site.run("cli", "XPENDING", "events", "workers").ok().stdout.split()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("mode", ["sentinel", "standalone"])
 def test_cut_over_resumes_after_the_new_primary_loses_power(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
@@ -126,7 +124,6 @@ def test_cut_over_resumes_after_the_new_primary_loses_power(
     assert str(written) in site.run("cli", "GET", "written").ok().stdout
 
 
-@pytest.mark.long
 def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """The old server has TLS, and the job's Python has no library for certificates."""
     lab = fresh_lab(["a11", "a12"])
@@ -163,7 +160,6 @@ def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFact
     assert "later" in site.run("cli", "GET", "key:1").ok().stdout
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("mode", "steps", "lost", "way_out"),
     [
@@ -237,7 +233,6 @@ def test_the_old_server_is_used_again_while_the_only_new_host_is_dead(
     assert lab.exec("a12", f"{client} INCR orders").stdout.strip() == "4"
 
 
-@pytest.mark.long
 def test_no_cut_over_while_the_hosts_disagree_about_the_file(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(["a11", "a12"], layers=["redis"])
     site, options = Site.at(lab, tmp_path), ("--yes", "--applications-ready")

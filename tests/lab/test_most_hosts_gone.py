@@ -60,8 +60,8 @@ def lose_majority(site: Site, mode: str) -> tuple[str, list[str]]:
     [
         ("sentinel", NEW),
         ("cluster", NEW),
-        pytest.param("sentinel", [], marks=pytest.mark.long),
-        pytest.param("cluster", [], marks=pytest.mark.long),
+        ("sentinel", []),
+        ("cluster", []),
     ],
 )
 def test_apply_promotes_the_copies_of_lost_hosts_first(
@@ -85,6 +85,7 @@ def test_apply_promotes_the_copies_of_lost_hosts_first(
     assert values(site, survivor) == {"after"}
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("mode", FILES)
 def test_promote_needs_no_majority_and_returning_hosts_follow(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
@@ -110,7 +111,7 @@ def test_promote_needs_no_majority_and_returning_hosts_follow(
     assert values(site, survivor) == {"after"}
 
 
-@pytest.mark.parametrize("half", ["server", pytest.param("sentinel", marks=pytest.mark.long)])
+@pytest.mark.parametrize("half", ["server", "sentinel"])
 def test_promote_finishes_a_promotion_that_is_half_done(
     fresh_lab: LabFactory, tmp_path: Path, half: str
 ) -> None:
@@ -132,6 +133,7 @@ def test_promote_finishes_a_promotion_that_is_half_done(
     assert values(site, survivor) == {"after"}
 
 
+@pytest.mark.safety
 def test_a_new_server_that_never_got_the_keys_is_no_surviving_copy(fresh_lab, tmp_path):
     site = Site.at(fresh_lab([*OLD, "a14"], shared="/srv/backups"), tmp_path)
     text = "mode: cluster\nfailover: fast\nengine: {source: package}\nbackup: {to: /srv/backups}\n"

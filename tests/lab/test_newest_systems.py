@@ -99,7 +99,6 @@ def test_a_private_cluster_gets_nftables_or_goes_without(fresh_lab, tmp_path):
     assert site.run("plan", "--json").ok().json["steps"] == []
 
 
-@pytest.mark.long
 def test_a_deployments_life_on_rust_coreutils_and_sudo_rs(tmp_path):
     with Lab(dict.fromkeys(HOSTS, "ubuntu26"), shared="/mnt/backups") as lab, busy():
         site = Site.at(lab, tmp_path)
@@ -157,7 +156,6 @@ def test_a_deployments_life_on_rust_coreutils_and_sudo_rs(tmp_path):
             assert ("does not accept the password" not in result.stderr) == accepted, result.transcript
 
 
-@pytest.mark.long
 def test_the_host_scripts_pass_their_tests_with_rust_coreutils(tmp_path):
     """The programs of the image run on this machine, with the image's C library."""
     layers = image_of("ubuntu26", ())

@@ -77,7 +77,6 @@ def test_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
     deploy_stop_and_crash(site, [hash_tag(slot) for slot in (0, 8000, 16000)])
 
 
-@pytest.mark.long
 def test_sentinels_with_backups_and_a_reboot(fresh_lab: LabFactory, tmp_path: Path) -> None:
     hosts = ("a11", "a12", "a13")
     site = old_site(fresh_lab, tmp_path, hosts)

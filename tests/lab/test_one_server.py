@@ -15,7 +15,6 @@ from .site import Site, eventually, unit
 HOSTS = ("a11", "a12", "a13")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("mode", "port"), [("cluster", 7001), ("sentinel", 6379)])
 def test_one_server_is_spread_without_losing_a_write(

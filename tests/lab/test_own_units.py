@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from tests.live.servers import until
 
 from .conftest import LabFactory
@@ -82,7 +80,6 @@ def test_the_firewall_survives_nftables_service_and_apply_restores_it(
     assert rules("systemctl restart nftables") == ""
 
 
-@pytest.mark.long
 def test_apply_restores_stopped_timers_and_a_deleted_data_folder(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:

@@ -13,7 +13,7 @@ from .pages import Page
 from .site import NAME, Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.timeout(2400)]
 
 HOSTS = ("a11", "a12", "a13")
 COMMON = "engine: {flavor: redis, source: package}\naccept_risk: true\n"

@@ -6,7 +6,7 @@ import pytest
 
 from .site import Site
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.timeout(1200)]
 
 
 def test_a_restart_behind_a_partition_speaks_and_gives_up(fresh_lab, tmp_path):

@@ -23,6 +23,7 @@ def cut(lab, host):
     lab.power_on(host)
 
 
+@pytest.mark.safety
 def test_programs_and_services_survive_a_cut_and_damaged_ones_are_replaced(fresh_lab, tmp_path):
     lab = fresh_lab(["a11"], real_disks=True)
     site = Site.at(lab, tmp_path)
@@ -58,7 +59,6 @@ def test_programs_and_services_survive_a_cut_and_damaged_ones_are_replaced(fresh
     )
 
 
-@pytest.mark.long
 def test_a_small_host_shows_its_memory_and_has_no_more(fresh_lab):
     lab = fresh_lab(["a11"], memory=400 << 20)
     for _ in range(2):

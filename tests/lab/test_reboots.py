@@ -10,7 +10,7 @@ from tests.live.servers import until
 
 from .site import Site
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.timeout(1200)]
 
 HOSTS = ["a11", "a12", "a13"]
 COMMON = "engine: {source: bundled}\naccept_risk: true\n"

@@ -24,6 +24,7 @@ def reinstall(lab: Lab, host: str) -> None:
     lab.power_on(host)
 
 
+@pytest.mark.safety
 def test_replicas_replace_the_two_primaries_of_a_reinstalled_host(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:

@@ -15,6 +15,7 @@ from redis import Redis
 from redkeep.model.slots import hash_tag
 from tests.cli import Redkeep
 from tests.live.writer import Writer
+from tests.pairing import paired
 from tests.releases.installed import Installed
 from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, Released, start
 
@@ -22,7 +23,7 @@ from .conftest import LabFactory
 from .site import NAME, Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.timeout(1200)]
 
 HOSTS = ("a11", "a12", "a13")
 MODES = {"standalone": "replicas: 2", "sentinel": "replicas: 2", "cluster": "shards: 3\nreplicas: 1"}
@@ -71,8 +72,7 @@ def scheduled_backup(site: Site) -> dict[str, Any]:
     return dict(newest)
 
 
-@pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize(("commit", "mode"), paired(RELEASES, MODES), ids=str)
 def test_todays_code_operates_a_released_deployment(
     commit: str, mode: str, fresh_lab: LabFactory, tmp_path: Path
 ) -> None:

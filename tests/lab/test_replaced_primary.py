@@ -8,6 +8,7 @@ from .site import eventually
 pytestmark = pytest.mark.timeout(1200)
 
 
+@pytest.mark.safety
 def test_no_advice_gives_up_the_real_primary(fresh_lab, tmp_path):
     site, _ = deploy(fresh_lab, tmp_path, MODES["standalone"])
     lab, old = site.lab, site.primaries()[0]["host"]

@@ -78,7 +78,7 @@ def fill(client: Any) -> None:
     ("make", "state"),
     [
         pytest.param(ext4, "clean", id="ext4"),
-        pytest.param(xfs, "crashed", id="lvm-xfs-qcow2", marks=pytest.mark.long),
+        pytest.param(xfs, "crashed", id="lvm-xfs-qcow2"),
     ],
 )
 def test_services_are_rebuilt_from_a_disk_image(

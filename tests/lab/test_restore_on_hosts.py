@@ -12,7 +12,7 @@ from .conftest import LabFactory
 from .site import Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 HOSTS = ("a11", "a12", "a13")
 KEYS = {f"key:{i}": f"value {i}" for i in range(300)}

@@ -32,6 +32,7 @@ def ends_well(site: Site) -> None:
         eventually(lambda host=host: site.lab.exec(host, "! ls /etc/systemd/system/*outdated*"))
 
 
+@pytest.mark.safety
 def test_sentinels_do_not_elect_the_replica_that_missed_it(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site, backup = deploy(fresh_lab, tmp_path, "mode: sentinel\nreplicas: 1\nfailover: fast\n")
     lab, primary, absent = site.lab, site.primaries()[0]["host"], servers(site, "replica")[0]["host"]
@@ -59,7 +60,6 @@ def test_sentinels_do_not_elect_the_replica_that_missed_it(fresh_lab: LabFactory
     assert absent not in {copy["host"] for copy in site.status()["kept"]}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("mode", ["standalone", "cluster"])
 def test_a_thawed_replica_is_not_ahead_of_its_restarted_primary(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
@@ -83,7 +83,6 @@ def test_a_thawed_replica_is_not_ahead_of_its_restarted_primary(
     ends_well(site)
 
 
-@pytest.mark.long
 def test_the_former_primary_stores_no_old_keys_and_keeps_the_claim(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -119,7 +118,6 @@ def test_the_former_primary_stores_no_old_keys_and_keeps_the_claim(
     site.run("kept", "restore", old, "--yes").error(4, "before a restore", "--keys")
 
 
-@pytest.mark.long
 def test_a_point_in_time_goes_into_another_deployment(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site, backup = deploy(fresh_lab, tmp_path, MODES["standalone"] + "settings: {min-replicas-to-write: 2}\n")
     staging = Site.at(site.lab, tmp_path / "staging")

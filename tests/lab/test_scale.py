@@ -13,8 +13,6 @@ from .conftest import LabFactory
 from .site import NAME, Site
 from .test_deploy import assert_unchanged
 
-pytestmark = pytest.mark.long
-
 HOSTS = ("a11", "a12", "a13", "a14", "a15")
 CLUSTER = "mode: cluster\nclients: public\ntls: false\naccept_risk: true\nfailover: fast\n"
 

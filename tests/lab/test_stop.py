@@ -16,7 +16,7 @@ from .site import Site, eventually, unit
 MAX_OUTAGE_SECONDS = 12.0
 
 
-@pytest.mark.long
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("hosts", "text"),
     [
@@ -58,7 +58,6 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
         assert site.status()["suggestions"] == []
 
 
-@pytest.mark.long
 def test_apply_promotes_the_old_primary_if_the_other_host_died(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """A switchover is interrupted after the old primary became a replica, and then the other server's host fails.
     Sentinels have no replica to promote, and nothing else can be planned while a host is missing.

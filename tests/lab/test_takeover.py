@@ -69,7 +69,6 @@ class OldServers:
             return bool(client.mget([f"old:{i}" for i in range(count)]) == [str(i) for i in range(count)])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("distribution", "flavor"), ENGINES)
 def test_servers_set_up_by_hand_are_taken_over_while_applications_write(
     distribution: str, flavor: str, fresh_lab: LabFactory, tmp_path: Path
@@ -134,7 +133,6 @@ def interrupt_apply(
     return False
 
 
-@pytest.mark.long
 def test_takeover_resumes_after_random_kills_without_losing_writes(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -156,7 +154,6 @@ def test_takeover_resumes_after_random_kills_without_losing_writes(
     assert old.site.apply()["changed"] is False
 
 
-@pytest.mark.long
 def test_failover_from_an_old_to_a_new_server_during_a_takeover(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -180,7 +177,6 @@ def test_failover_from_an_old_to_a_new_server_during_a_takeover(
         assert old.post.client().mget("before", "during", "old:999") == ["1", "1", "999"]
 
 
-@pytest.mark.long
 def test_old_server_is_stopped_when_its_lost_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
     old = OldServers.start(fresh_lab, tmp_path)
     lab, run = old.post.lab, old.site.run
@@ -206,6 +202,7 @@ def test_old_server_is_stopped_when_its_lost_host_comes_back(fresh_lab: LabFacto
     assert len(old.site.status()["nodes"]) == 6
 
 
+@pytest.mark.safety
 def test_a_single_server_keeps_its_unsaved_keys(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
     post = BlogPost(lab, "redis")
@@ -218,7 +215,6 @@ def test_a_single_server_keeps_its_unsaved_keys(fresh_lab: LabFactory, tmp_path:
     assert old.has_keys(1000)
 
 
-@pytest.mark.long
 def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -248,7 +244,6 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
     assert old.has_keys(1000)
 
 
-@pytest.mark.long
 def test_renamed_commands_stay_denied_and_plan_warns_about_backup_jobs(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -272,7 +267,6 @@ def test_renamed_commands_stay_denied_and_plan_warns_about_backup_jobs(
         client.flushall()
 
 
-@pytest.mark.long
 def test_plan_names_the_socket_the_scripts_of_sentinels_and_cached_scripts(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -295,7 +289,6 @@ def test_plan_names_the_socket_the_scripts_of_sentinels_and_cached_scripts(
     assert "NOSCRIPT" in notes
 
 
-@pytest.mark.long
 def test_wrong_files_passwords_and_unreachable_hosts_change_nothing(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -345,7 +338,6 @@ def test_release_leaves_ordinary_services(fresh_lab: LabFactory, tmp_path: Path)
     eventually(lambda: _assert_ok(run(*status, env=PASSWORD).json), 90)
 
 
-@pytest.mark.long
 def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """The servers are recognised before and after ``release``, although only their hosts reach their addresses."""
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
@@ -388,7 +380,6 @@ def _assert_ok(status: Any) -> None:
     assert status["state"] == "ok", status
 
 
-@pytest.mark.long
 def test_users_become_accounts_and_outlive_redkeep(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
     post = BlogPost(lab, "redis")

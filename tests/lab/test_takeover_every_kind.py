@@ -13,7 +13,7 @@ from tests.live.everykind.engines import DEBIAN, REDIS, REDIS_6_2, VALKEY, VALKE
 from .conftest import LabFactory
 from .site import Site, eventually
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 PASSWORD = "a-password-that-was-set-by-hand"
 

@@ -19,7 +19,7 @@ from .lettuce import lettuce
 from .oldsystem import make_old
 from .site import eventually
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 PORTS = range(7001, 7007)
 LOGIN = f"requirepass {PASSWORD}\nmasterauth {PASSWORD}\n"

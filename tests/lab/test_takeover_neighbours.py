@@ -13,7 +13,7 @@ from .handmade import APPLY, ENV, PASSWORD, HandMade
 from .site import eventually
 from .test_takeover_handmade import CLUSTER, LOGIN, PORTS, RC_LOCAL, create_cluster, shards
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 APPLICATION = """\
 [Unit]

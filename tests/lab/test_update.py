@@ -77,7 +77,7 @@ def update(site):
     return [(step["action"], step["node"] or step["host"]) for step in result["steps"]]
 
 
-@pytest.mark.parametrize("mode", ["sentinel", pytest.param("cluster", marks=pytest.mark.long)])
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
 def test_one_alert_and_one_command_end_a_flaw(fresh_lab, tmp_path, mode):
     site = flawed(fresh_lab, tmp_path, f"mode: {mode}\ntls: true\n" + PACKAGE % "")
     assert findings(site)["version-end-of-life"]["severity"] == "error"
@@ -104,6 +104,7 @@ def test_one_alert_and_one_command_end_a_flaw(fresh_lab, tmp_path, mode):
     assert site.run("update", "--yes", "--json").ok().json["changed"] is False
 
 
+@pytest.mark.safety
 def test_a_package_that_does_not_start_stops_at_the_first_replica(fresh_lab, tmp_path):
     hosts = HOSTS[:2]
     text = "mode: standalone\nreplicas: 1\ntls: false\n"
@@ -206,7 +207,6 @@ def test_a_bundled_server_is_replaced_by_a_build_and_stays_so(fresh_lab, tmp_pat
     assert {node["version"] for node in site.status()["nodes"]} == {"valkey 9.1.7"}
 
 
-@pytest.mark.long
 def test_dnf_installs_the_fix(fresh_lab, tmp_path):
     site = Site.at(fresh_lab(dict.fromkeys(HOSTS, "rocky8")), tmp_path)
     site.write("mode: sentinel\ntls: false\n" + PACKAGE % "")

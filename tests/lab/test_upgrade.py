@@ -12,8 +12,6 @@ from tests.live.writer import Writer
 from .conftest import LabFactory
 from .site import Site, eventually, unit
 
-pytestmark = pytest.mark.long
-
 REDIS = "engine: {flavor: redis, source: package}"
 VALKEY = "engine: {flavor: valkey, source: bundled}"
 

@@ -14,7 +14,7 @@ from .conftest import LabFactory
 from .site import NAME, Site, eventually
 from .watcher import UNIT, Watcher
 
-pytestmark = [pytest.mark.timeout(500), pytest.mark.long]
+pytestmark = [pytest.mark.timeout(500)]
 
 HOSTS = ("a11", "a12", "a13")
 

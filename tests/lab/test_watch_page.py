@@ -21,7 +21,7 @@ from tests.live.servers import until
 from .conftest import LabFactory
 from .site import Site
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.long, needs_browser]
+pytestmark = [pytest.mark.timeout(900), needs_browser]
 
 HOSTS = ("a11", "a12", "a13")
 APPLICATION = """

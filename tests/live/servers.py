@@ -6,7 +6,7 @@
 Tests use the newest bundled Valkey, ``redis-server`` and ``valkey-server`` on the PATH, and ``REDKEEP_TEST_SERVERS``:
 a colon-separated list of server paths, or of releases to download, such as ``redis-7.2``.
 
-``make packages`` runs this file to download the servers before the tests start.
+The Makefile runs this file to download the servers before the tests start.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import os
 import shutil
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -205,6 +206,6 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
 
 
 if __name__ == "__main__":
-    for name in ("rclone", "python", "redis-6.2", "redis-8"):  # the lab cannot download them
+    for name in ("rclone", "python", *sys.argv[1:]):  # the lab cannot download them
         downloaded(name)
     print("servers for tests:", *available())

@@ -213,9 +213,7 @@ def offenders(stage: Stage, account: str, table: list[str]) -> tuple[list[str], 
     return found, accepted
 
 
-@pytest.mark.parametrize(
-    "account", ["patterns", *(pytest.param(a, marks=pytest.mark.long) for a in [*ACCOUNTS][1:])]
-)
+@pytest.mark.parametrize("account", ACCOUNTS)
 def test_no_command_reads_or_changes_another_key(stage: Stage, account: str) -> None:
     if account == "database" and not stage.engine.supports(Capability.ACL_DATABASES):
         pytest.skip("this engine has no rule for databases")

@@ -76,6 +76,7 @@ def site(request, tmp_path_factory) -> Iterator[Site]:
     )
 
 
+@pytest.mark.quick("valkey-9.1")
 def test_life_of_an_account(site: Site, tmp_path: Path) -> None:
     links, old = site.links(), password_of(site, "shop")
     plan = site.run("plan").ok().text
@@ -142,7 +143,6 @@ def test_life_of_an_account(site: Site, tmp_path: Path) -> None:
         shop.flushall()
 
 
-@pytest.mark.long
 def test_redkeep_works_without_the_user_default(site: Site) -> None:
     site.write("replicas: 1\ndrills: allowed\n" + OFF + ACCOUNTS)
     site.run("apply", *READY).ok()
@@ -162,7 +162,6 @@ def test_redkeep_works_without_the_user_default(site: Site) -> None:
     assert not {"shop", "redkeep-test"} & set(site.admin(site.port).acl_users())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("build", [VALKEY, REDIS_6_2], ids=str)
 def test_cluster_clients_keep_their_commands(build, tmp_path: Path) -> None:
     text = "replicas: 0\n" + OFF + 'accounts: {shop: {keys: "shop:*", deny: "@all", allow: [get, set]}}\n'
@@ -185,7 +184,6 @@ def test_cluster_clients_keep_their_commands(build, tmp_path: Path) -> None:
         assert [client.get(f"shop:{i}") for i in range(50)] == [b"%d" % i for i in range(50)]
 
 
-@pytest.mark.long
 def test_an_account_with_a_database(tmp_path: Path) -> None:
     for site in site_with(tmp_path, "sentinel", 2, "replicas: 1\naccounts: {cache: {database: 3}}\n"):
         assert run_settings(site, "cache", "client.flushdb(); print(client.set('k', 'x'))") == "True\n"
@@ -208,7 +206,6 @@ user replicator on >repl-pw +psync +replconf +ping
 """
 
 
-@pytest.mark.long
 def test_migrate_keeps_the_passwords_of_old_users(tmp_path: Path) -> None:
     with running(DEBIAN.binary, tmp_path / "old", OLD_USERS) as old:
         old.client().mset({"shop:1": "x", "a:1": "y", "b:1": "z"})
@@ -246,9 +243,7 @@ def test_migrate_keeps_the_passwords_of_old_users(tmp_path: Path) -> None:
             site.run("migrate", "--finish", *READY).ok()
 
 
-@pytest.mark.parametrize(
-    "way", [[], pytest.param(["--copy"], marks=pytest.mark.long)], ids=["replicated", "copied"]
-)
+@pytest.mark.parametrize("way", [[], ["--copy"]], ids=["replicated", "copied"])
 def test_cut_over_names_users_that_were_added_after_the_first_step(tmp_path: Path, way: list[str]) -> None:
     with running(DEBIAN.binary, tmp_path / "old", "repl-diskless-sync-delay 0\n") as old:
         source = f"redis://127.0.0.1:{old.port}"

@@ -59,6 +59,7 @@ def test_interrupted_run_leaves_no_keys_or_connections(ending: int, binary: Bina
         until(lambda: not client.dbsize() and len(client.client_list()) == 1, seconds=60)
 
 
+@pytest.mark.quick
 def test_one_second_stall_is_reported(binary: Binary, tmp_path: Path) -> None:
     program = Path(redkeep.bench.__file__).with_name("load.py")
     with running(binary, tmp_path / "server") as server:
@@ -115,7 +116,6 @@ def test_compare_finds_the_slower_server(binary: Binary, tmp_path: Path) -> None
     assert result["sentence"].startswith("B is better")
 
 
-@pytest.mark.long
 @needs_network
 def test_host_is_measured_from_another_host(tmp_path: Path) -> None:
     """A temporary server runs on the host, and nothing is left behind."""

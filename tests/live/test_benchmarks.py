@@ -19,7 +19,7 @@ GOAL_MISSED = 3
     ("command", "words"),
     [
         ("bench/check.py --nodes 6 --rounds 1", "redkeep, started already"),
-        pytest.param("bench/startup.py", "processor time, beside", marks=pytest.mark.long),
+        ("bench/startup.py", "processor time, beside"),
     ],
 )
 def test_benchmark_prints_its_figures(command: str, words: str, root: Path) -> None:

@@ -89,7 +89,6 @@ def test_a_switchover_closes_blocked_readers_and_names_loaded_scripts(tmp_path, 
             site.run("switchover", "--yes", "--applications-ready").ok()
 
 
-@pytest.mark.long
 def test_the_stop_script_with_sentinels(tmp_path):
     with (
         deployed(tmp_path, "sentinel", 3) as site,
@@ -98,7 +97,6 @@ def test_the_stop_script_with_sentinels(tmp_path):
         run_stop_script(site.admin(site.port))
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("engine", available(), ids=str)
 def test_planned_changes_of_a_cluster(tmp_path, engine):
@@ -111,7 +109,6 @@ def test_planned_changes_of_a_cluster(tmp_path, engine):
             run_stop_script(server)
 
 
-@pytest.mark.long
 def test_the_cut_over_of_a_migration(tmp_path):
     with deployed(tmp_path, "standalone", 1) as site, running(available()[0], tmp_path / "old") as old:
         old.client().set("a", 1)

@@ -40,7 +40,7 @@ def finding(site: Site, rule: str) -> Any:
     return next((f for f in site.run("check", "--json").json["findings"] if f["rule"] == rule), None)
 
 
-@pytest.mark.parametrize("by", ["apply", pytest.param("check", marks=pytest.mark.long)])
+@pytest.mark.parametrize("by", ["apply", "check"])
 def test_writes_return_after_a_failed_snapshot(single: Site, by: str) -> None:
     snapshot, server = data_folder(single, single.port) / "dump.rdb", single.admin(single.port)
     snapshot.unlink(missing_ok=True)
@@ -62,7 +62,6 @@ def test_writes_return_after_a_failed_snapshot(single: Site, by: str) -> None:
     assert single.client().set("key", "value")
 
 
-@pytest.mark.long
 def test_check_quotes_the_log_of_a_server_whose_port_is_taken(single: Site) -> None:
     power = Power(single, single.port)
     power.off()
@@ -85,7 +84,6 @@ def test_check_quotes_the_log_of_a_server_whose_port_is_taken(single: Site) -> N
     until(lambda: single.run("status").status == 0, seconds=60, what="the start")
 
 
-@pytest.mark.long
 def test_a_wrong_password_of_the_sentinels_is_the_first_error(site: Site) -> None:
     send(site, site.sentinels, "SENTINEL SET NAME auth-pass wrong")
     until(lambda: finding(site, "no-eligible-replica"), seconds=90, what="replicas that seem down")
@@ -104,7 +102,6 @@ def test_sentinels_that_rename_the_role_change_cannot_fail_over(site: Site) -> N
     assert site.run("apply", "--yes", "--json").ok().json["health"]["state"] == "ok"
 
 
-@pytest.mark.long
 def test_more_required_replicas_than_there_are_is_not_blamed_on_stopped_replicas(site: Site) -> None:
     send(site, site.servers, "CONFIG SET min-replicas-to-write 3")
     for command in (["status"], ["check"], ["watch", "--once"]):

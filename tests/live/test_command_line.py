@@ -17,6 +17,8 @@ from redkeep.cli import commandline
 from redkeep.cli.translatedhelp import paragraphs
 from redkeep.model.deploymentfile.load import load
 
+pytestmark = pytest.mark.quick
+
 COMMAND = "from redkeep.cli.main import main; main()"
 #: A sample use case that emits events and asks for confirmation, run through the command line.
 USE_CASE = """

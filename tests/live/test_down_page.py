@@ -15,7 +15,7 @@ import redis
 from tests.live.servers import until
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long]
+pytestmark = [pytest.mark.live]
 
 PAGE = (Path(__file__).parents[2] / "docs/down.md").read_text("utf-8")
 AOF = "persistence: rdb+aof\nappendfsync: always\n"

@@ -192,7 +192,6 @@ def test_a_server_that_does_not_start_gets_its_settings_back(tmp_path, replicas)
         assert site.client().get("kept") == b"1"
 
 
-@pytest.mark.long
 def test_settings_with_which_no_full_sync_ends_are_taken_back(tmp_path):
     base = "replicas: 1\npersistence: aof\n"
     with deployed(tmp_path, base, count=2, engine=available()[0]) as site:
@@ -268,6 +267,7 @@ def test_denied_writes_survive_a_restart(tmp_path, binary):
         edit(site, AOF + ACCOUNT + "application: {deny: [flushall, keys]}\n").ok()
 
 
+@pytest.mark.safety("valkey*")
 @each_engine
 def test_a_crash_during_a_change_of_persistence_loads_no_old_file(tmp_path, binary):
     with deployed(tmp_path, "persistence: aof\n", engine=binary) as site:
@@ -438,9 +438,7 @@ def test_the_engine_logs_only_the_commands_that_redkeep_expects(tmp_path, binary
             assert logged <= {name.partition("|")[0] for name in expected}, command
 
 
-@pytest.mark.parametrize(
-    "name", ["valkey-9.1", "redis-8.8", pytest.param("redis-8.6", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("name", ["valkey-9.1", "redis-8.8", "redis-8.6"])
 def test_check_agrees_with_the_replay_of_a_server_that_redkeep_did_not_create(tmp_path, name):
     config = "appendonly yes\nuser default off -@all\nuser app on >a-long-secret ~* &* +@all\n"
     binary, run = Binary(downloaded(name), available()[0].engine), Redkeep(tmp_path)

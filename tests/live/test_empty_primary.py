@@ -57,6 +57,7 @@ def assert_repaired(site: Site) -> None:
     assert site.apply() == []
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(("engine", "replicas"), [(OLDEST, "stopped"), (NEWEST, "running")], ids=str)
 def test_cluster_without_a_majority_of_primaries(tmp_path: Path, engine: Binary, replicas: str) -> None:
     with contextmanager(deployed)(tmp_path, engine, "cluster", 6, "replicas: 1\naccept_risk: true\n") as site:
@@ -84,6 +85,7 @@ def test_one_primary_with_two_replicas(tmp_path: Path, engine: Binary, mode: str
         assert_repaired(site)
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("engine", "mode", "also"),
     [

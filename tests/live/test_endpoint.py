@@ -139,7 +139,6 @@ def test_impossible_endpoints_are_refused(tmp_path: Path, text: str, words: str)
     run("plan", "--json").error(2, words)
 
 
-@pytest.mark.long
 def test_check_names_a_frozen_or_changed_proxy(site: Proxied) -> None:
     def rules() -> set[str]:
         return {finding["rule"] for finding in site.run("check", "--json").json["findings"]}
@@ -160,7 +159,6 @@ def test_check_names_a_frozen_or_changed_proxy(site: Proxied) -> None:
     assert not rules() & {"endpoint-down", "endpoint-outdated"}
 
 
-@pytest.mark.long
 def test_connections_survive_a_full_server_and_a_short_stall(site: Proxied) -> None:
     connection, admin = site.application(), site.admin(site.primary())
     before, pid = connection.client_id(), admin.info("server")["process_id"]
@@ -173,7 +171,6 @@ def test_connections_survive_a_full_server_and_a_short_stall(site: Proxied) -> N
     assert admin.info("server")["process_id"] == pid
 
 
-@pytest.mark.long
 def test_tls_rotation_drill_and_removal(tmp_path: Path) -> None:
     with deployed(tmp_path, "sentinel", 2, "tls: true\nauth: none\ndrills: allowed\n") as site:
         with Writer(lambda: site.application(None), interval=0.02) as writer:
@@ -192,7 +189,6 @@ def test_tls_rotation_drill_and_removal(tmp_path: Path) -> None:
         assert site.apply() == []
 
 
-@pytest.mark.long
 def test_standalone_follows_a_switchover_and_refuses_a_taken_port(tmp_path: Path) -> None:
     with deployed(tmp_path, "standalone", 2) as site:
         with Writer(site.application, interval=0.02) as writer:
@@ -208,7 +204,6 @@ def test_standalone_follows_a_switchover_and_refuses_a_taken_port(tmp_path: Path
         assert site.application().ping()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("mode", "copy"), [("sentinel", False), ("standalone", False), ("sentinel", True)])
 def test_an_application_is_migrated_without_a_restart(tmp_path: Path, mode: str, copy: bool) -> None:
     with (
@@ -246,7 +241,6 @@ def test_an_application_is_migrated_without_a_restart(tmp_path: Path, mode: str,
         assert site.apply() == []
 
 
-@pytest.mark.long
 def test_a_migration_with_a_large_busy_key_goes_back_and_begins_again(tmp_path: Path) -> None:
     config = "requirepass old-secret\nrepl-diskless-sync-delay 0\n"
     with (
@@ -295,7 +289,6 @@ def test_a_migration_with_a_large_busy_key_goes_back_and_begins_again(tmp_path: 
         assert "old server" not in site.run("plan").ok().text
 
 
-@pytest.mark.long
 def test_the_watch_reports_a_dead_proxy_and_its_repair(tmp_path: Path) -> None:
     with (
         closing(Receiver()) as receiver,
@@ -309,7 +302,6 @@ def test_the_watch_reports_a_dead_proxy_and_its_repair(tmp_path: Path) -> None:
             until(lambda: "all writes work again" in receiver.titles[-1], seconds=120, what="the recovery")
 
 
-@pytest.mark.long
 def test_the_proxy_stands_before_an_old_server_with_tls_and_another_password(tmp_path: Path) -> None:
     folder = tmp_path / "old"
     (tmp_path / "theirs").mkdir()
@@ -333,7 +325,6 @@ def test_the_proxy_stands_before_an_old_server_with_tls_and_another_password(tmp
         assert not (site.proxy_folder / "old-client.pem").exists()
 
 
-@pytest.mark.long
 def test_the_endpoint_follows_a_cutover_to_six_servers_and_its_abandonment(tmp_path: Path) -> None:
     with (
         running(

@@ -128,7 +128,6 @@ def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
     return "waiting: the certificate" in log.read_text() or bool(site.admin(port).ping())
 
 
-@pytest.mark.long
 def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) -> None:
     """The replicas have writes that the snapshots lack. The gate cannot query them with expired certificates."""
     primaries = [port for port, role in site.roles().items() if role == "master"]

@@ -68,6 +68,7 @@ def test_without_the_gate_confirmed_writes_are_erased(lab: Lab, installed: Insta
     assert count_missing(cluster.primary_of(0).port, keys) == WRITES
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_cluster_primary_with_only_a_snapshot_is_replaced_after_a_crash(
     lab: Lab, installed: Installed
@@ -300,6 +301,7 @@ def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
 # ---------------------------------------------------------------- replication, plain and with Sentinels
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("rdb",), ("none",))
 def test_sentinel_primary_waits_for_the_failover_after_a_crash(
     lab: Lab, installed: Installed, persistence: Persistence
@@ -538,6 +540,7 @@ def test_sentinel_primary_with_all_writes_restarts_without_its_peers(lab: Lab, i
     assert count_missing(old.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("rdb",), ("none",))
 def test_plain_primary_copies_newer_writes_from_its_replica_after_a_crash(
     lab: Lab, installed: Installed, persistence: Persistence

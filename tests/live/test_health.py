@@ -13,6 +13,7 @@ import pytest
 
 from tests.live.servers import Binary, available, until
 from tests.live.site import Site, StoredRequests
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -87,7 +88,6 @@ def test_a_primary_that_lacks_replicas_for_min_replicas_is_down(site: Site) -> N
     assert site.run("apply", "--yes", "--json").ok().json["health"]["state"] == "ok"
 
 
-@pytest.mark.long
 def test_paused_writes_are_down_until_the_named_command_runs(cluster: Site) -> None:
     send(cluster, ports_of(cluster, "master")[:1], "CLIENT PAUSE 200000 WRITE")
     problem = ill(cluster, "writes", "does not complete a write")
@@ -102,7 +102,6 @@ def test_replicas_that_may_not_be_promoted_prevent_a_failover(site: Site) -> Non
     assert_healthy(site)
 
 
-@pytest.mark.long
 def test_cluster_replicas_that_may_not_be_promoted_prevent_a_failover(cluster: Site) -> None:
     assert_healthy(cluster)
     send(cluster, ports_of(cluster, "slave")[:1], "CONFIG SET cluster-replica-no-failover yes")
@@ -131,24 +130,19 @@ def test_apply_restores_the_sentinels_emptied_password(site: Site) -> None:
     "command",
     [
         "SENTINEL SET NAME rename-command SLAVEOF NOTHING",
-        *(
-            pytest.param(command, marks=pytest.mark.long)
-            for command in (
-                "SENTINEL SET NAME auth-user default",
-                "SENTINEL SET NAME auth-pass wrong",
-                "SENTINEL SET NAME quorum 3",
-                "SENTINEL SET NAME down-after-milliseconds 600000",
-                "SENTINEL SET NAME failover-timeout 600000",
-                "SENTINEL SET NAME parallel-syncs 5",
-                "SENTINEL CONFIG SET sentinel-user default",
-                "SENTINEL CONFIG SET sentinel-pass wrong",
-                "SENTINEL CONFIG SET announce-ip ''",
-                "SENTINEL CONFIG SET announce-port 1",
-                "SENTINEL REMOVE NAME",
-                "ACL SETUSER sentinel off",
-                "ACL DELUSER gate",
-            )
-        ),
+        "SENTINEL SET NAME auth-user default",
+        "SENTINEL SET NAME auth-pass wrong",
+        "SENTINEL SET NAME quorum 3",
+        "SENTINEL SET NAME down-after-milliseconds 600000",
+        "SENTINEL SET NAME failover-timeout 600000",
+        "SENTINEL SET NAME parallel-syncs 5",
+        "SENTINEL CONFIG SET sentinel-user default",
+        "SENTINEL CONFIG SET sentinel-pass wrong",
+        "SENTINEL CONFIG SET announce-ip ''",
+        "SENTINEL CONFIG SET announce-port 1",
+        "SENTINEL REMOVE NAME",
+        "ACL SETUSER sentinel off",
+        "ACL DELUSER gate",
     ],
 )
 def test_plan_sees_a_sentinel_that_was_changed_by_hand(site: Site, command: str) -> None:
@@ -156,7 +150,6 @@ def test_plan_sees_a_sentinel_that_was_changed_by_hand(site: Site, command: str)
     assert_restored(site, site.sentinels[0])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -174,7 +167,6 @@ def test_plan_sees_a_replica_that_was_changed_by_hand(site: Site, command: str) 
     assert_restored(site, replica)
 
 
-@pytest.mark.long
 def test_apply_makes_sentinels_log_in_again_after_a_user_was_repaired_by_hand(site: Site) -> None:
     replica = ports_of(site, "slave")
     send(site, replica, "ACL SETUSER sentinel off")
@@ -193,7 +185,6 @@ def assert_restored(site: Site, port: int) -> None:
     assert site.run("plan", "--json").ok().json["steps"] == []
 
 
-@pytest.mark.long
 def test_a_damaged_newest_backup_is_not_ok_until_another_one_is_taken(tmp_path: Path) -> None:
     text = f"replicas: 0\naccept_risk: true\nbackup: {{to: {tmp_path}/store, every: 1h}}\n"
     with contextmanager(deployed)(tmp_path, available()[0], "standalone", 1, text) as site:
@@ -221,23 +212,22 @@ def test_apply_restores_the_modes_of_files_and_folders(site: Site) -> None:
     assert {path: path.stat().st_mode & 0o777 for path in modes} == modes
 
 
+@pytest.mark.safety("standalone-1-*-False-*")
 @pytest.mark.parametrize(
-    ("mode", "count", "text", "keep_folder"),
-    [
-        ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", False),
-        *(
-            pytest.param(*case, marks=pytest.mark.long)
-            for case in (
-                ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", True),
-                ("standalone", 2, "replicas: 1\npersistence: rdb\n", False),
-                ("sentinel", 2, "replicas: 1\n", False),
-                ("cluster", 3, "replicas: 0\n", False),
-                ("cluster", 6, "replicas: 1\n", False),
-            )
-        ),
-    ],
+    ("mode", "count", "text", "keep_folder", "engine"),
+    paired(
+        [
+            ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", False),
+            ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", True),
+            ("standalone", 2, "replicas: 1\npersistence: rdb\n", False),
+            ("sentinel", 2, "replicas: 1\n", False),
+            ("cluster", 3, "replicas: 0\n", False),
+            ("cluster", 6, "replicas: 1\n", False),
+        ],
+        available(),
+    ),
+    ids=str,
 )
-@pytest.mark.parametrize("engine", available(), ids=str)
 def test_apply_keeps_the_keys_of_a_primary_whose_data_folder_was_deleted(
     tmp_path: Path, engine: Binary, mode: str, count: int, text: str, keep_folder: bool
 ) -> None:

@@ -87,7 +87,6 @@ async def test_an_error_a_stop_and_a_kill_are_told_apart(job):
         await job.follow(ignore)
 
 
-@pytest.mark.long
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the bundled Python is for x86_64")
 async def test_the_copied_python_and_code_have_all_that_jobs_import(tmp_path, monkeypatch):
     monkeypatch.setattr(runtime, "install_folder", lambda *_: str(tmp_path / "engines"))

@@ -190,6 +190,7 @@ def test_file_that_was_cut_after_a_clean_shutdown_is_not_trusted(lab, installed)
     assert count_missing(primary.port, keys) == 0, primary.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_former_primary_keeps_the_writes_that_it_accepted_alone(lab, installed):
     deployment = Sentinels.create(lab, installed, "aof")
@@ -371,6 +372,7 @@ def test_append_only_file_that_was_switched_on_without_a_restart_is_trusted(lab,
     assert records(primary) + records(replica) == [], primary.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_with_a_damaged_file_copies_its_replica_after_a_power_cut(lab, installed):
     primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
@@ -424,7 +426,6 @@ def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed
     assert count_missing(primary.port, keys) == 0
 
 
-@pytest.mark.long
 @on_engines()
 def test_cluster_primary_is_not_replaced_just_after_its_return(lab, installed):
     """Its restarted replica could be elected as soon as it had copied the primary, which accepted writes by then."""

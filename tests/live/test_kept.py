@@ -125,6 +125,7 @@ def test_status_check_and_log_report_a_copy_until_it_is_dismissed(site, tmp_path
     assert "dismissed" in site.run("kept", "show", copy_id).ok().stdout
 
 
+@pytest.mark.quick("valkey*-aof")
 @pytest.mark.parametrize("aof", [True, False], ids=["aof", "rdb"])
 def test_restore_writes_missing_keys_and_overwrites_only_when_asked(site, binary, tmp_path, aof):
     def fill(client):
@@ -240,7 +241,6 @@ def test_records_without_files_and_wrong_arguments(site, tmp_path):
     site.run("kept", "dismiss", copy_id.rpartition("/")[2]).ok()
 
 
-@pytest.mark.long
 def test_cluster_keys_go_to_the_owners_of_their_slots(binary, tmp_path):
     with deployed(Site(tmp_path, "cluster", 3, engine=binary), "shards: 3\nreplicas: 0\n") as site:
         name = next(NAMES)
@@ -254,7 +254,6 @@ def test_cluster_keys_go_to_the_owners_of_their_slots(binary, tmp_path):
             assert client.smembers("tags") == {b"a"}
 
 
-@pytest.mark.long
 def test_sentinel_with_tls_restores_a_replicas_copy_into_the_primary(binary, tmp_path):
     if not binary.engine.tls:
         pytest.skip("this server was built without TLS")
@@ -266,7 +265,6 @@ def test_sentinel_with_tls_restores_a_replicas_copy_into_the_primary(binary, tmp
         until(lambda: site.admin(site.port + 1).get("order:99") == "paid 99", what="the replica")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("persistence", ["rdb", "none", "rdb+aof"])
 def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistence):
     site = Site(tmp_path, "standalone", 3, engine=binary)
@@ -284,7 +282,6 @@ def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistenc
         assert first.get("only-here") == "paid"
 
 
-@pytest.mark.long
 def test_removal_of_a_node_moves_its_copy_aside_and_says_so(binary, tmp_path):
     site = Site(tmp_path, "standalone", 2, engine=binary)
     settings = "persistence: none\naccept_risk: true\n"

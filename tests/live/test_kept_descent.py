@@ -84,6 +84,7 @@ def test_there_is_no_notice_if_the_new_primary_is_known_to_have_every_write(tmp_
         assert site.run("status", "--json").json["kept"] == []
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("build", [DEBIAN, VALKEY], ids=str)
 def test_only_lost_writes_come_back_and_that_can_be_undone(build, tmp_path):
     with replicated(tmp_path, build, "standalone", "rdb+aof") as site:

@@ -118,6 +118,7 @@ def binary() -> Binary:
     return available()[-1]
 
 
+@pytest.mark.quick("valkey*")
 def test_every_key_is_counted_under_its_pattern_with_its_exact_size(shop: Server, run: Redkeep) -> None:
     client, changes = shop.client(), shop.client().info()["rdb_changes_since_last_save"]
     report = run("keys", f"127.0.0.1:{shop.port}", "--all", "--json").ok().json
@@ -234,7 +235,7 @@ def test_bad_input(run: Redkeep) -> None:
     run("keys", "--backup", "latest").error(2, "where to store backups")
 
 
-@pytest.mark.long  # the sample ends after two seconds, however few keys a busy machine has listed
+# Not for CI: the sample ends after two seconds, however few keys a busy machine has listed.
 def test_a_sample_is_an_estimate_that_finds_a_rare_large_key(binary: Binary, run: Redkeep) -> None:
     with running(binary, run.folder / "server") as server:
         client = server.client()

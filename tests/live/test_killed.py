@@ -14,7 +14,7 @@ pytestmark = pytest.mark.live
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("every", [8, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("every", [8, 1])
 def test_next_apply_finishes_a_killed_apply(tmp_path: Path, every: int) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(6)  # also makes the name unique: an aborted run might leave its deployment behind

@@ -15,8 +15,8 @@ ACCOUNT = "accounts: {shop: {}}\n"
     ("mode", "count", "more"),
     [
         ("standalone", 1, ""),
-        pytest.param("sentinel", 2, "replicas: 1\ntls: true\n", marks=pytest.mark.long),
-        pytest.param("cluster", 3, "replicas: 0\n", marks=pytest.mark.long),
+        ("sentinel", 2, "replicas: 1\ntls: true\n"),
+        ("cluster", 3, "replicas: 0\n"),
     ],
     ids=["standalone", "sentinel", "cluster"],
 )

@@ -20,9 +20,7 @@ def hook_mode(server):
     return settings.read_text().splitlines()[0]
 
 
-@pytest.mark.parametrize(
-    "engine", [available()[0], pytest.param(available()[-1], marks=pytest.mark.long)], ids=str
-)
+@pytest.mark.parametrize("engine", [available()[0], available()[-1]], ids=str)
 def test_no_server_restarts_and_no_write_fails(tmp_path, engine):
     site = Site(tmp_path, "standalone", 2, engine=engine)
     site.write()
@@ -54,7 +52,6 @@ def test_no_server_restarts_and_no_write_fails(tmp_path, engine):
         site.destroy()
 
 
-@pytest.mark.long
 def test_the_endpoint_leads_to_the_primary_throughout(tmp_path):
     with deployed(tmp_path, "standalone", 2) as site:
         with Writer(site.application, interval=0.02) as writer:

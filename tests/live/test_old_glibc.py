@@ -14,13 +14,10 @@ from tests.rescue.databases import install_from_conda
 
 LOADER = b"/lib64/ld-linux-x86-64.so.2"
 PROGRAMS = pinned("x86_64")
-NEWEST = {program.name: program for program in reversed(PROGRAMS)}.values()
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the bundled programs are for x86_64")
-@pytest.mark.parametrize(
-    "program", [pytest.param(p, id=str(p), marks=() if p in NEWEST else pytest.mark.long) for p in PROGRAMS]
-)
+@pytest.mark.parametrize("program", [pytest.param(p, id=str(p)) for p in PROGRAMS])
 def test_every_symbol_is_found_in_glibc_2_17(program: Program, tmp_path: Path) -> None:
     libraries = install_from_conda("sysroot_linux-64", "2.17") / "x86_64-conda-linux-gnu/sysroot/lib64"
     folder = asyncio.run(fetch(program, lambda _: None))

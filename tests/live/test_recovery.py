@@ -15,6 +15,7 @@ from redis import RedisError
 
 from tests.live.servers import Binary, available, until
 from tests.live.site import Site
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -164,11 +165,7 @@ DAMAGES = {
 }
 
 
-@pytest.mark.parametrize("engine", available(), ids=str)
-@pytest.mark.parametrize(
-    "damage",
-    [d if d in ("garbage", "only base") else pytest.param(d, marks=pytest.mark.long) for d in DAMAGES],
-)
+@pytest.mark.parametrize(("damage", "engine"), paired(DAMAGES, available()), ids=str)
 def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str, engine: Binary) -> None:
     persistence, cause, error, keys = DAMAGES[damage]
     site = deploy("standalone", 1, f"replicas: 0\n{persistence}", engine)
@@ -195,7 +192,6 @@ def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str,
     assert "start-failed" not in {f["rule"] for f in site.run("check", "--json").json["findings"]}
 
 
-@pytest.mark.long
 def test_a_salvage_after_a_power_cut_has_one_record_and_hides_no_later_one(deploy: Deploy) -> None:
     site = deploy("standalone", 1, "replicas: 0\npersistence: rdb+aof\n")
 
@@ -222,6 +218,7 @@ def test_a_salvage_after_a_power_cut_has_one_record_and_hides_no_later_one(deplo
     assert reasons() == ["damaged", "rollback"]
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("replica", ["loads slowly", "starts late"])
 def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy, replica: str) -> None:
     site = deploy("standalone", 2, "replicas: 1\n")
@@ -262,6 +259,7 @@ def test_an_earlier_error_that_the_gate_quoted_fails_no_start(deploy: Deploy) ->
     assert site.admin(site.port).dbsize() == 200
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("persistence", ["", AOF], ids=["rdb", "aof"])
 def test_apply_starts_the_sentinels_that_must_replace_a_damaged_primary(
     deploy: Deploy, persistence: str

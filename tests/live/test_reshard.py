@@ -28,6 +28,7 @@ def is_valkey(cluster: Cluster) -> bool:
     return "valkey" in cluster.run.file.read_text()
 
 
+@pytest.mark.quick("valkey*-fastest")
 @pytest.mark.parametrize("options", [(), ("--max-pause", "15ms")], ids=["fastest", "short pause"])
 def test_slots_move_while_a_client_writes(cluster: Cluster, options: tuple[str, ...]) -> None:
     before = cluster.owners()

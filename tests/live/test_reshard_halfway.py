@@ -153,6 +153,7 @@ def test_slot_open_at_both_sides_goes_to_the_target(cluster: Cluster) -> None:
     assert cluster.owner_of(slot.number) == 1
 
 
+@pytest.mark.safety("valkey*")
 @pytest.mark.parametrize("open_at_source", [True, False], ids=["open", "no marks"])
 def test_key_on_both_source_and_target_has_both_values_saved(cluster: Cluster, open_at_source: bool) -> None:
     slot = Slot(cluster)

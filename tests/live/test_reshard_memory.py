@@ -8,7 +8,7 @@ import pytest
 
 from tests.live.resharding import ENGINES, deployed_cluster, key_in_slot
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 MIB = 2**20
 #: The highest slot of the first shard, which moves first.

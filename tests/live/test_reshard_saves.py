@@ -7,7 +7,7 @@ import pytest
 from tests.live.servers import available
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize("engine", [available()[0], available()[-1]], ids=["first", "last"])

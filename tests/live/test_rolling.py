@@ -14,7 +14,7 @@ from tests.live.site import Site, StoredRequests
 from tests.live.test_upgrade import assert_order
 from tests.live.traffic import Traffic
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 
 def run_ids(site: Site) -> dict[int, str]:

@@ -124,7 +124,6 @@ def new_computer(site: TlsSite, name: str) -> Redkeep:
     return Redkeep(folder, environment=site.run.environment, timeout=300)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
 def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
     """The application gets the new CA file before ``--finish``, as the output of ``rotate`` asks."""

@@ -66,6 +66,7 @@ def test_only_the_finish_of_a_rotation_closes_the_applications_connections(senti
     assert sentinel_site.processes_and_full_syncs() == link_states
 
 
+@pytest.mark.quick("valkey*")
 def test_replicas_and_sentinels_reconnect_with_the_new_passwords(sentinel_site: Site) -> None:
     """The test closes their connections once more."""
     sentinel_site.rotate("replication", "sentinel")

@@ -79,6 +79,7 @@ def sentinel(tmp_path: Path) -> Iterator[ScalingSite]:
     yield from deployed(tmp_path, "sentinel")
 
 
+@pytest.mark.safety
 def test_adding_and_removing_a_shard_loses_no_write(cluster: ScalingSite) -> None:
     with writing(access_of(cluster.run)) as load:
         cluster.write(shards=4)
@@ -128,7 +129,6 @@ def test_add_and_remove_sentinels_and_replicas(sentinel: ScalingSite) -> None:
     assert {(e["quorum"], e["num-other-sentinels"], e["num-slaves"]) for e in entries} == {(2, 2, 1)}
 
 
-@pytest.mark.long
 def test_a_leaving_replica_with_the_best_priority_does_not_block_a_switchover(sentinel: ScalingSite) -> None:
     """An interrupted switchover leaves that priority on its candidate."""
     sentinel.apply(replicas=3)
@@ -148,7 +148,7 @@ def _primary_entries(sentinel: ScalingSite) -> list[dict[str, Any]]:
     return [sentinel.admin(n).sentinel_master(sentinel.name) for n in sentinel.nodes("sentinel")]
 
 
-@pytest.mark.long
+@pytest.mark.quick
 def test_adding_and_removing_standalone_replicas_loses_no_write(tmp_path: Path) -> None:
     for site in deployed(tmp_path, "standalone"):
         with writing(access_of(site.run), streams=1) as load:

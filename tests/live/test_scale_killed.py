@@ -12,7 +12,7 @@ from tests.killed import apply_killed_after
 from tests.ports import free_block
 from tests.writing import access_of, reader
 
-pytestmark = [pytest.mark.live, pytest.mark.long]
+pytestmark = [pytest.mark.live]
 
 DEPLOYMENT_TEMPLATE = "name: resized-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nreplicas: 0\n"
 

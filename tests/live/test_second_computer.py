@@ -90,6 +90,7 @@ def test_computer_with_outdated_local_state_does_not_restore_old_passwords(site:
     assert site.password() != old_password
 
 
+@pytest.mark.safety
 def test_older_deployment_file_removes_no_node_without_the_remove_option(site: Site) -> None:
     """Regression: ``apply`` with the older file removed a newer shard and its host after a single confirmation."""
     outdated = new_computer(site, "old")

@@ -15,6 +15,7 @@ from tests.live.servers import Server, available, running, until
 pytestmark = pytest.mark.live
 
 
+@pytest.mark.quick
 def test_predicted_memory_is_what_a_server_uses(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     prediction = run("size", "--keys", "20k", "--value", "1000B", "--write", "new.yaml", "--json").ok().json

@@ -15,7 +15,6 @@ from tests.live.site import Site
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0, reason="mounts a disk"),
 ]
 

@@ -34,13 +34,7 @@ MODES = {
 }
 
 
-#: These combinations always run; the others are marked ``long``.
-ALWAYS_RUN = {("cluster", "valkey"), ("sentinel", "redis")}
-VARIANTS = [
-    pytest.param((m, e), id=f"{m}-{e}", marks=() if (m, e) in ALWAYS_RUN else pytest.mark.long)
-    for m in MODES
-    for e in ENGINES
-]
+VARIANTS = [pytest.param((m, e), id=f"{m}-{e}") for m in MODES for e in ENGINES]
 
 
 #: Plain replication needs ``--applications-ready``, because applications have the primary's address in their settings.
@@ -140,6 +134,7 @@ def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         deployed.close()
 
 
+@pytest.mark.safety("cluster-valkey", "sentinel-redis", "standalone-*")
 def test_switchover_loses_no_write(deployment: Deployment) -> None:
     """Switches to a replica, and then back to the original primary by name."""
     first = deployment.primary()
@@ -215,6 +210,7 @@ def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> Non
     assert deployment.run("switchover", "--restore", *YES, "--json").ok().json["changed"] is False
 
 
+@pytest.mark.quick("standalone-valkey")
 def test_probe_measures_the_outage_and_deletes_its_keys(deployment: Deployment) -> None:
     result = deployment.run("switchover", "1", "--probe", *YES, "--json").ok().json
     assert result["lost"] == 0
@@ -303,7 +299,6 @@ def test_switchover_is_refused_if_no_replica_has_a_link(deployment: Deployment) 
     deployment.run("apply", "--yes").ok()
 
 
-@pytest.mark.long
 def test_switchover_is_refused_while_another_replica_cannot_sync(deployment: Deployment) -> None:
     """If the candidate died during the switchover, the other replica could be promoted without the latest writes."""
     if deployment.mode != "sentinel":
@@ -403,6 +398,7 @@ def _wait_for_exit(pid: int) -> None:
     assert not Path(f"/proc/{pid}").exists()
 
 
+@pytest.mark.safety
 def test_no_write_is_lost_if_redkeep_is_killed_during_the_promotion(tmp_path: Path) -> None:
     """The old primary accepts no writes while another server is promoted, even though Redkeep no longer runs."""
     deployment = Deployment(tmp_path, "sentinel", "redis", "")

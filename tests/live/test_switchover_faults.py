@@ -51,7 +51,7 @@ def deploy(tmp_path: Path, mode: str) -> tuple[Site, int]:
     return site, int(site.admin(site.port).info("replication")["slave0"]["port"])
 
 
-@pytest.mark.parametrize("mode", ["cluster", pytest.param("sentinel", marks=pytest.mark.long)])
+@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
 def test_death_of_the_new_primary_is_reported_and_not_repeated(tmp_path: Path, mode: str) -> None:
     site, new = deploy(tmp_path, mode)
     try:
@@ -67,7 +67,7 @@ def test_death_of_the_new_primary_is_reported_and_not_repeated(tmp_path: Path, m
         site.destroy()
 
 
-@pytest.mark.parametrize("mode", [pytest.param(m, marks=pytest.mark.long) for m in ("cluster", "standalone")])
+@pytest.mark.parametrize("mode", ["cluster", "standalone"])
 def test_switchover_ends_if_the_old_primary_dies(tmp_path: Path, mode: str) -> None:
     """That happens on a full disk: a Cluster node exits if it cannot write its nodes.conf."""
     site, new = deploy(tmp_path, mode)

@@ -13,7 +13,7 @@ import pytest
 from tests.live.servers import until
 from tests.live.test_switchover import YES, Deployment
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
 def test_slow_promotion_starts_no_second_failover(tmp_path):

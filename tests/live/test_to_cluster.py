@@ -96,7 +96,6 @@ def test_a_new_cluster_needs_three_shards(tmp_path):
 
 
 @each_engine
-@pytest.mark.long
 @pytest.mark.parametrize("persistence", ["rdb+aof", "none"])
 def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine, persistence):
     common = f"persistence: {persistence}\n"
@@ -119,7 +118,6 @@ def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine, persistence
 
 
 @each_engine
-@pytest.mark.long
 def test_with_tls_and_to_three_shards_at_once(tmp_path, engine):
     with deployed(TlsSite(tmp_path, "standalone", 6, engine), "tls: true\nreplicas: 1\n") as site:
         site.admin(site.port).mset({str(n): n for n in range(100)})
@@ -128,6 +126,7 @@ def test_with_tls_and_to_three_shards_at_once(tmp_path, engine):
         assert (site.application().dbsize(target_nodes="primaries"), site.apply()) == (100, [])
 
 
+@pytest.mark.safety("valkey*")
 @each_engine
 def test_a_crash_of_either_primary_halfway_loses_no_write(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
@@ -146,7 +145,6 @@ def test_a_crash_of_either_primary_halfway_loses_no_write(tmp_path, engine):
 
 
 @each_engine
-@pytest.mark.long
 def test_apply_ends_each_state_that_an_accident_leaves(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
         origin = site.admin(site.port)

@@ -62,7 +62,6 @@ def change(site, text):
 
 
 @each_engine
-@pytest.mark.long
 @pytest.mark.parametrize(("mode", "count"), [("standalone", 2), ("sentinel", 2), ("cluster", 6)])
 def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
     common = "replicas: 1\n"
@@ -87,6 +86,7 @@ def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
         assert f":{site.port + TLS_OFFSET}" in str(site.run("url", "--json").ok().json["urls"])
 
 
+@pytest.mark.safety("valkey*")
 @each_engine
 def test_a_crash_halfway_loses_no_write_and_no_clear_client_is_left(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
@@ -117,7 +117,6 @@ def test_a_crash_halfway_loses_no_write_and_no_clear_client_is_left(tmp_path, en
         assert application(site, tls=True).get("a") == "1"
 
 
-@pytest.mark.long
 def test_the_endpoint_follows(tmp_path):
     with test_endpoint.deployed(tmp_path, "sentinel", 3) as site:
         with Writer(site.application, interval=0.05) as through_proxy:
@@ -127,7 +126,6 @@ def test_the_endpoint_follows(tmp_path):
         assert through_proxy.lost() == []
 
 
-@pytest.mark.long
 @pytest.mark.timeout(1500)
 def test_growth_to_a_cluster_with_tls_continues_after_each_step(tmp_path):
     with deployed(Site(tmp_path, "sentinel", 6), "replicas: 1\ntls: true\n") as site:

@@ -13,7 +13,7 @@ from tests.live.servers import Binary, available, downloaded
 from tests.live.site import Site
 from tests.live.traffic import Traffic
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 
 def newest(flavor: str) -> Binary:

@@ -83,7 +83,7 @@ def test_status_reports_that_sentinels_cannot_elect_a_leader(site: Site) -> None
     assert sorted(asyncio.run(failed_checks())) == [no_majority, epoch, unknown]
 
 
-@pytest.mark.long  # the repair takes minutes on a busy machine
+# Not for CI: the repair takes minutes on a busy machine.
 def test_documented_fix_for_the_maximum_epoch_works(site: Site) -> None:
     with site.admin(site.port) as admin:
         admin.publish(HELLO, hello_message(site, 1, primary=site.port, epoch=2**64 - 1))

@@ -80,7 +80,6 @@ def test_edit_is_one_more_line_and_turns_no_check_off(site: Site) -> None:
     site.mode = "standalone"
 
 
-@pytest.mark.long
 def test_hung_server_that_the_edit_removes_can_be_restarted(site: Site) -> None:
     site.apply()
     with closing(site.admin(site.port + 1)) as server:

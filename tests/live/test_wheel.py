@@ -138,7 +138,6 @@ def test_the_wheel_has_all_files_and_works_without_extras(root: Path, user: User
     dump_databases(user, tmp_path)
 
 
-@pytest.mark.long
 def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(
     root: Path, user: User, tmp_path: Path
 ) -> None:

@@ -163,6 +163,7 @@ def test_a_queue_whose_settings_were_evicted_is_still_a_queue(tmp_path):
         }
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("pattern", ["*.rdb", "*"])
 def test_deleted_parts_of_the_append_only_file_are_written_again(tmp_path, pattern):
     text = "persistence: aof\naccept_risk: true\n"

@@ -24,7 +24,6 @@ from tests.live.site import Site, TlsSite
 from .released import FORMAT_0, RELEASES, WITH_JOBS, WITH_KEYS, Released, bundled_server_of_format_0, start
 
 pytestmark = pytest.mark.live
-long = pytest.mark.long
 
 KEYS = {f"key:{i}": f"value {i}".encode() for i in range(100)}
 Deploy = Callable[..., tuple[Site, Released]]
@@ -78,12 +77,13 @@ def kill_when(run: Redkeep, arguments: tuple[str, ...], condition: Callable[[], 
         process.kill()
 
 
+@pytest.mark.safety("*-standalone-*")
 @pytest.mark.parametrize(
     ("commit", "mode", "count", "more"),
     [
         *((commit, "standalone", 2, "replicas: 1\n") for commit in RELEASES),
-        *(pytest.param(commit, "sentinel", 3, "", marks=long) for commit in RELEASES),
-        *(pytest.param(commit, "cluster", 6, "", marks=long) for commit in RELEASES),
+        *((commit, "sentinel", 3, "") for commit in RELEASES),
+        *((commit, "cluster", 6, "") for commit in RELEASES),
     ],
 )
 def test_released_deployment_is_operated(
@@ -106,7 +106,6 @@ def test_released_deployment_is_operated(
     assert_has_keys(site.app(password, replica) if mode == "standalone" else site.client())
 
 
-@long
 def test_bundled_server_of_format_0_is_replaced_without_losing_keys(deploy: Deploy) -> None:
     site, _ = deploy(FORMAT_0, "standalone", 1, "replicas: 0\npersistence: none\n", bundled=True)
     site.run("apply", "--yes", "--applications-ready").ok()
@@ -114,7 +113,6 @@ def test_bundled_server_of_format_0_is_replaced_without_losing_keys(deploy: Depl
     assert_has_keys(site.client())
 
 
-@long
 def test_ca_whose_key_is_on_one_computer_only(deploy: Deploy, tmp_path: Path) -> None:
     """Format 0 does not store the CA's key on the hosts. Applications keep their CA file on every path."""
     site, _ = deploy(FORMAT_0, "standalone", 2, "replicas: 1\n", tls=True)
@@ -132,7 +130,6 @@ def test_ca_whose_key_is_on_one_computer_only(deploy: Deploy, tmp_path: Path) ->
     assert_has_keys(site.application(ca=ca))
 
 
-@long
 def test_interrupted_reshard_of_format_0_is_finished(deploy: Deploy, tmp_path: Path) -> None:
     site, old = deploy(FORMAT_0, "cluster", 3, "replicas: 0\naccept_risk: true\n")
     goal = tmp_path / ".redkeep" / site.name / "reshard.json"
@@ -147,7 +144,6 @@ def test_interrupted_reshard_of_format_0_is_finished(deploy: Deploy, tmp_path: P
     assert_has_keys(site.client())
 
 
-@long
 @pytest.mark.parametrize("phase", ["accept", "use"])
 def test_interrupted_rotation_of_format_0_keeps_the_old_password(deploy: Deploy, phase: str) -> None:
     site, old = deploy(FORMAT_0, "standalone", 2, "replicas: 1\n")

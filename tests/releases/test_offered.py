@@ -18,7 +18,6 @@ FOLDER = Path(__file__).parent / "offered"
 OFFERED = {file.stem: file.read_text().splitlines() for file in sorted(FOLDER.glob("*.txt"))}
 #: Commit -> the reason -> patterns of lines. Only ``*`` is special in a pattern.
 EXCEPTIONS = tomllib.loads((FOLDER / "exceptions.toml").read_text())
-QUICK = ("offline", "rescue", "adopted", "standalone", "watch")
 
 
 def is_exception(commit: str, line: str) -> bool:
@@ -46,9 +45,7 @@ def test_each_tour_was_recorded() -> None:
 
 
 @pytest.mark.live
-@pytest.mark.parametrize(
-    "name", [n if n in QUICK else pytest.param(n, marks=pytest.mark.long) for n in TOURS]
-)
+@pytest.mark.parametrize("name", TOURS)
 def test_results_keep_their_keys_values_and_exit_statuses(name: str, tmp_path: Path) -> None:
     if name == "mysql":
         disks.need("bwrap", "mariadbd", "mariadb-dump")

@@ -40,6 +40,8 @@ from tests.cli import Redkeep
 
 from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS
 
+pytestmark = pytest.mark.quick
+
 RECORDED = Path(__file__).parent / "recorded"
 each_release = pytest.mark.parametrize("commit", RELEASES)
 each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS, WITH_KEYS])

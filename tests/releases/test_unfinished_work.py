@@ -11,7 +11,7 @@ from tests.sweep.interruptions.outcomes import outcomes
 
 from .released import WITH_JOBS, source_of
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 
 #: Each change of the record, and the effects that begin a phase which the release does not record.
 PHASES = (

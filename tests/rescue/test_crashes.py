@@ -58,7 +58,6 @@ def all_rows(server: MariaDB) -> list[bytes]:
     ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("version", "options"),
     [
@@ -95,7 +94,6 @@ def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, op
         assert server.sql("SELECT shop.f(1)") == "1中;;\n"
 
 
-@pytest.mark.long
 def test_directory_copied_while_mysql_wrote_is_reported(tmp_path: Path) -> None:
     """The redo log is copied before the tables. Some tables lack the writes in between, and no server detects it."""
     disks.need("bwrap")

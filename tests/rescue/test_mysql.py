@@ -237,7 +237,6 @@ def test_required_settings_are_read_from_the_disk(run: Redkeep, tmp_path: Path) 
     assert "hidden-word" not in run("rescue", "inspect", str(root), "--json").stdout
 
 
-@pytest.mark.long
 def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
     old = str(databases.download_mysql56(tmp_path / "old"))
     result = run("rescue", "mysql", str(crashed), "--out", "dump", "--server", old, "--json")

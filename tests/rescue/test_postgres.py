@@ -198,7 +198,6 @@ def test_unlogged_table_newer_than_the_checkpoint_is_uncertain(tmp_path: Path) -
     assert "PARTIAL: no table was found" in run("rescue", "postgres", "disk", "--out", "without").stdout
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("version", ["9.6", "10", "12", "14", "17", "18"])
 def test_dump_has_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
     unpacked = install_from_conda("postgresql", version)
@@ -259,7 +258,7 @@ local_preload_libraries = 'evil'
 """
 
 
-@pytest.mark.parametrize("version", ["system", pytest.param("17", marks=pytest.mark.long)])
+@pytest.mark.parametrize("version", ["system", "17"])
 def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path, version: str) -> None:
     """The disk has harmful settings in files and in the database, triggers that would add rows, a link to this host,
     a FIFO, and a huge file. Login triggers exist since PostgreSQL 17.

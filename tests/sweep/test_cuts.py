@@ -13,7 +13,7 @@ from tests.lab.conftest import fresh_lab  # noqa: F401
 from tests.lab.site import Site, eventually, unit
 from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 pytestmark += [pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")]
 
 KEYS = [f"key:{number}" for number in range(30)]

@@ -19,7 +19,7 @@ from .judge import DONE, REFUSED_UNCHANGED, Verdict
 from .keys import Schema, key_edits, leaves
 from .search import verdicts
 
-#: part -> its cases in ``make test``
+#: part -> its cases in ``make test-hosts``
 FIXED = {
     "keys": r'^(data_dir|maxmemory="2.iB"|application.deny=\["@hash|accounts.orders.keys|appendfsync="no")',
     "settings": r"\.(maxclients=1|min-replicas-to-write=4|lazyfree.*|client-output.* 30.|hz=20)$",
@@ -29,6 +29,7 @@ KEY_BASES = [base for base in BASES if base.edits_keys]
 EIGHT = [Edit(("settings", name), 1) for name in "abcdefgh"]
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("part", FIXED)
 def test_fixed_part(part: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     """The parts share a folder, so that the engine's settings are read once. Other tests keep the machine busy."""

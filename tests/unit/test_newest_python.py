@@ -1,4 +1,4 @@
-"""``make test`` finds the newest Python that works."""
+"""``make test-all`` finds the newest Python that works."""
 
 from __future__ import annotations
 

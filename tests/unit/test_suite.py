@@ -1,34 +1,69 @@
-"""The choice of tests for ``make test``, and the parts of ``make test-all``."""
+"""The tiers of tests, and the parts of ``make test-all``."""
 
-import fnmatch
+import os
 import re
-import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.conftest import listed_tests
+from tests.lab.lab import claim_directory
+
+TIERED = """
+import pytest
+pytestmark = pytest.mark.hosts
+def test_of_the_file(): pytest.skip()
+@pytest.mark.quick("a*")
+@pytest.mark.long("b")
+@pytest.mark.parametrize("case", ["a1", "b", "c"])
+def test_cases(case): pass
+"""
 
 
-def test_no_line_of_the_long_tests_is_stale(root):
-    stale = []
-    for line in re.findall(r"(?m)^[^#\n].*", (root / "tests/long.txt").read_text()):
-        name, *members = line.partition("*")[0].split("::")
-        path = root / "tests" / name
-        if not path.exists() or not all(
-            re.search(f"(def|class) {each}", path.read_text()) for each in members
-        ):
-            stale.append(line)
-    assert stale == []
+@pytest.fixture
+def tiered(root, tmp_path):
+    """Runs a file of tests. Returns the exit status and the names of those that have passed."""
+
+    def run(text, *options):
+        (tmp_path / "test_it.py").write_text(text)
+        command = [sys.executable, "-m", "pytest", "-p", "tests.tiers", "-rp", *options]
+        env = os.environ | {"PYTHONPATH": str(root), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        result = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+        return result.returncode, re.findall(r"PASSED \S+::test_(\S+)", result.stdout)
+
+    return run
 
 
-@pytest.mark.skipif(not shutil.which("redis-server"), reason="some of these tests need Debian's Redis")
-def test_each_way_to_lose_data_has_a_test_that_is_not_long(root):
-    patterns = listed_tests("datasafety.txt")
-    files = sorted({pattern.partition("::")[0] for pattern in patterns})
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "not long", *files]
-    chosen = subprocess.check_output(command, cwd=root, text=True).splitlines()
-    assert [pattern for pattern in patterns if not fnmatch.filter(chosen, pattern)] == []
+@pytest.mark.parametrize(("tier", "case"), [("quick", "a1"), ("long", "b"), ("hosts", "c")])
+def test_the_closest_mark_chooses_the_tier(tiered, tier, case):
+    assert tiered(TIERED, "--tier", tier) == (0, [f"cases[{case}]"])
+
+
+def test_a_skipped_or_missing_test_of_data_safety_fails_the_run(tiered):
+    assert tiered(TIERED.replace("hosts", "safety"), "--tier=hosts")[0] == pytest.ExitCode.TESTS_FAILED
+    assert (
+        tiered(TIERED.replace('long("b")', 'safety("x")'), "--tier=hosts")[0] == pytest.ExitCode.USAGE_ERROR
+    )
+
+
+def test_each_unmarked_test_is_in_one_part_and_stays_there(tiered):
+    text = "".join(f"def test_{number}(): pass\n" for number in range(10))
+    _, first = tiered(text, "--tier=long", "--part=1/2")
+    _, second = tiered(f"def test_new(): pass\n{text}", "--tier=long", "--part=2/2")
+    assert 0 < len(first) < 10
+    assert sorted(int(name) for name in first + second if name != "new") == list(range(10))
+
+
+def test_labs_that_start_together_leave_each_others_directory_alone(tmp_path):
+    def start(number):
+        directory = tmp_path / f"redkeep-lab-1-{number}"
+        lock = claim_directory(directory)
+        exists = directory.is_dir()
+        os.close(lock)
+        return exists
+
+    with ThreadPoolExecutor(8) as labs:
+        assert all(labs.map(start, range(500)))
 
 
 def test_a_run_continues_with_the_tests_that_have_not_passed(root, tmp_path):

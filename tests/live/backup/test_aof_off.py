@@ -38,6 +38,7 @@ def switch_on(server: Any) -> None:
     until(lambda: not any(server.info()[f"aof_rewrite_{state}"] for state in ("in_progress", "scheduled")))
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("build", "mode", "then"),
     [

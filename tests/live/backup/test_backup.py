@@ -114,7 +114,7 @@ def flush(site: Site) -> None:
         client.flushall(**({"target_nodes": "primaries"} if site.mode == "cluster" else {}))
 
 
-@pytest.fixture(scope="module", params=["cluster", pytest.param("sentinel", marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=["cluster", "sentinel"])
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
@@ -192,7 +192,6 @@ def test_restore_after_flushall_brings_back_all_or_selected_keys_and_can_be_undo
         client.delete("other")
 
 
-@pytest.mark.long
 def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> None:
     backup_id = complete_backup(site)
     with application(site) as client:
@@ -211,7 +210,6 @@ def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> No
         assert client.get("key:7") == b"plain text 7"
 
 
-@pytest.mark.long
 def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: Store) -> None:
     other = Site(site.run.folder / "other", "standalone", 1, engine=available()[-1])
     other.run.folder.mkdir()
@@ -259,7 +257,6 @@ def test_backup_whose_snapshot_was_deleted_is_not_verified(site: Site, store: St
     site.run("restore", backup_id, "--yes").error(4, "damaged in the store")
 
 
-@pytest.mark.long
 def test_restore_replaces_functions_and_backs_them_up(site: Site) -> None:
     primaries = [site.admin(port) for port, role in site.roles().items() if role == "master"]
 
@@ -329,7 +326,6 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
     assert f"{receipt.parent.name}/{receipt.name.removesuffix('.bin')}" in result.stderr
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)  # scheduled backups run with low CPU priority, so other tests slow them down
 def test_new_hosts_do_not_overwrite_the_last_backup_of_lost_hosts(site: Site) -> None:
     assert not (first := run_backup_script(site, "due")).returncode, first.stderr
@@ -346,7 +342,6 @@ def test_new_hosts_do_not_overwrite_the_last_backup_of_lost_hosts(site: Site) ->
     assert site.run("restore", "--yes", "--json").ok().json["compared"] == KEYS
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_change_of_the_source_neither_skips_nor_doubles_a_snapshot(site: Site, store: Store) -> None:
     def forget_snapshots() -> None:
@@ -424,7 +419,6 @@ def test_refused_restore_deletes_no_keys(site: Site) -> None:
         assert client.get("key:1") == b"plain text 1"
 
 
-@pytest.mark.long
 def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -> None:
     backup_id = complete_backup(site)
     safety_backup = site.run("backup", "now", "--json").ok().json["id"]
@@ -439,7 +433,6 @@ def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -
     assert "restore" not in stored.requests
 
 
-@pytest.mark.long
 def test_backup_of_a_former_primary_is_not_verified(site: Site) -> None:
     backup_id = complete_backup(site)
     settings = deployment_folder(site) / "backup/settings"

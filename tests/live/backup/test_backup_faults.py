@@ -192,9 +192,7 @@ def take_complete_snapshot(site: Site) -> None:
         assert (scheduled_backup(site)["verified"], scheduled_backup(site)["keys"]) == (True, client.dbsize())
 
 
-@pytest.mark.parametrize(
-    "fault", [full, *(pytest.param(fault, marks=pytest.mark.long) for fault in (unreachable, expired, cut))]
-)
+@pytest.mark.parametrize("fault", [full, unreachable, expired, cut])
 def test_next_run_uploads_what_a_failed_run_could_not(
     site: Site, store: FaultyStore, fault: Callable[[Site, FaultyStore], AbstractContextManager[None]]
 ) -> None:
@@ -219,6 +217,7 @@ def test_next_run_uploads_what_a_failed_run_could_not(
     assert (restore_at(site, second_time), restore_at(site, first_time)) == ({"a": 2}, {"a": 1})
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("command", ["writes", "due"])
 def test_host_crash_during_upload_loses_no_backup(site: Site, store: FaultyStore, command: str) -> None:
     upload_writes(site)
@@ -251,7 +250,6 @@ def test_host_crash_during_upload_loses_no_backup(site: Site, store: FaultyStore
     assert restore_at(site, written_at)["a"] == 3
 
 
-@pytest.mark.long
 def test_the_next_run_replaces_a_snapshot_that_the_store_damaged(site: Site, store: FaultyStore) -> None:
     delete_snapshot(site, store)
     store.damages_snapshots = True

@@ -17,7 +17,6 @@ from tests.live.site import Site
 from tests.releases.released import FORMAT_1, Released
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1500)]  # backups run with low priority
-long = pytest.mark.long
 
 NewSite = Callable[..., Site]
 
@@ -88,7 +87,6 @@ def replace_hosts(site: Site) -> str:
     return site.run("apply", "--yes").ok().stderr
 
 
-@long
 def test_a_spare_is_not_the_choice_of_production_or_of_its_replacement(new_site: NewSite) -> None:
     production, spare = new_site(), new_site()
     production.apply()
@@ -144,7 +142,6 @@ def test_replacements_use_the_backups_of_lost_hosts_until_they_restore_them(
     assert restored(site) == {"order": 2}
 
 
-@long
 def test_a_replacement_restores_a_time_of_lost_hosts_or_starts_without_their_data(new_site: NewSite) -> None:
     site = new_site()
     site.apply()
@@ -191,7 +188,6 @@ def test_the_advice_for_a_forgotten_key_works_and_a_rehearsal_changes_nothing(
     assert restored(site) == {"order": 1}
 
 
-@long
 def test_destroy_and_apply_take_the_key_from_the_environment(new_site: NewSite) -> None:
     site = new_site(key="")
     site.apply()
@@ -202,7 +198,6 @@ def test_destroy_and_apply_take_the_key_from_the_environment(new_site: NewSite) 
     assert (site.password("backup"), site.password("backup-1")) == ("the-saved-key", first_key)
 
 
-@long
 def test_backups_of_the_release_are_restored_continued_and_pruned(new_site: NewSite, store: Path) -> None:
     site = new_site(more=", keep: {hourly: 1, daily: 1, weekly: 1}")
     old = Released.like(site.run, FORMAT_1)

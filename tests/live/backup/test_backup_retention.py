@@ -87,6 +87,7 @@ def test_newest_backup_of_each_hour_day_and_week_is_kept(tmp_path: Path) -> None
     assert remaining == {NOW, NOW - HOUR, manual, yesterday}
 
 
+@pytest.mark.safety
 def test_last_verified_backup_is_always_kept(tmp_path: Path) -> None:
     old, unverified = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
     assert prune(tmp_path, {old: True, **dict.fromkeys(unverified, False)}) == {old, *unverified}
@@ -98,6 +99,7 @@ def test_backup_whose_snapshot_was_deleted_does_not_replace_an_older_one(tmp_pat
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()
 
 
+@pytest.mark.safety
 def test_scheduled_backup_that_follows_a_manual_one_of_its_hour_stays(tmp_path):
     scheduled = NOW - HOUR
     manual, taken = scheduled + timedelta(minutes=37), {scheduled: scheduled + timedelta(minutes=40)}

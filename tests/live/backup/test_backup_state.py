@@ -26,7 +26,6 @@ from tests.live.backup.test_backup_writes import timestamp, upload_writes
 from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1500)]  # backups run with low priority
-long = pytest.mark.long
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system")
 
 __all__ = ["new_site", "store"]
@@ -70,7 +69,6 @@ def test_a_schedule_that_nothing_runs_is_not_ok_and_a_manual_backup_counts(new_s
     assert site.run("status", "--json").json["health"]["backups"] == "yes"
 
 
-@long
 def test_a_manual_backup_counts_after_an_overdue_scheduled_one(new_site: NewSite) -> None:
     site = new_site()
     site.apply()
@@ -81,7 +79,6 @@ def test_a_manual_backup_counts_after_an_overdue_scheduled_one(new_site: NewSite
     assert "backup-overdue" not in rules(site)
 
 
-@long
 @pytest.mark.parametrize("change", ["store", "key"])
 def test_another_store_or_key_is_a_step_and_begins_a_new_chain(
     new_site: NewSite, store: Path, change: str
@@ -107,7 +104,6 @@ def test_another_store_or_key_is_a_step_and_begins_a_new_chain(
     assert restored(site) == {"order": 2}
 
 
-@long
 @needs_root
 def test_a_store_that_was_full_works_again(new_site: NewSite, store: Path) -> None:
     with small_disk(store / "shop", 2):
@@ -129,7 +125,6 @@ def test_a_store_that_was_full_works_again(new_site: NewSite, store: Path) -> No
         ]
 
 
-@long
 def test_empty_and_cut_files_in_the_store_are_ignored_and_repaired(new_site: NewSite, store: Path) -> None:
     site = new_site()
     site.apply()
@@ -147,7 +142,6 @@ def test_empty_and_cut_files_in_the_store_are_ignored_and_repaired(new_site: New
     assert restored(site, "--at", timestamp(first)) == {"order": 1}
 
 
-@long
 @needs_root
 def test_backup_now_works_and_counts_on_a_full_disk(new_site: NewSite) -> None:
     site = new_site()
@@ -167,7 +161,6 @@ def test_backup_now_works_and_counts_on_a_full_disk(new_site: NewSite) -> None:
     assert "Backup: verified" in status
 
 
-@long
 def test_only_the_time_of_a_reshard_cannot_be_restored(new_site: NewSite) -> None:
     site = new_site(mode="cluster", count=6)
     site.apply()
@@ -190,7 +183,6 @@ def test_only_the_time_of_a_reshard_cannot_be_restored(new_site: NewSite) -> Non
     site.run("restore", "--at", timestamp(gap), "--yes").error(2, "a reshard")
 
 
-@long
 def test_a_mistyped_key_and_a_missing_directory_are_named_as_such(new_site: NewSite, store: Path) -> None:
     site = new_site()
     site.apply()

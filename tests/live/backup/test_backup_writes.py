@@ -119,9 +119,7 @@ def timestamp(second: int) -> str:
     return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-@pytest.fixture(
-    scope="module", params=["cluster", pytest.param("sentinel", marks=pytest.mark.long), "standalone"]
-)
+@pytest.fixture(scope="module", params=["cluster", "sentinel", "standalone"])
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
@@ -137,6 +135,7 @@ def site(
         site.destroy()
 
 
+@pytest.mark.quick("standalone")
 def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
     writes = Writes(site)
     upload_writes(site)
@@ -164,7 +163,6 @@ def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
         writes.check(second, restored_keys, shards_of(site))
 
 
-@pytest.mark.long
 def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: Store) -> None:
     """Valkey cannot load these snapshots."""
     engine = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
@@ -197,7 +195,6 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
         site.destroy()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("release", ["redis-8.6", "valkey"])
 def test_restore_keeps_a_persisted_hash_field(tmp_path: Path, store: Store, release: str) -> None:
     redis_8 = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
@@ -221,7 +218,6 @@ def test_restore_keeps_a_persisted_hash_field(tmp_path: Path, store: Store, rele
         site.destroy()
 
 
-@pytest.mark.long
 def test_new_hosts_restore_all_stored_writes_by_default(tmp_path: Path, store: Store) -> None:
     """The only snapshot is empty, and the new server has uploaded its own, newer chain (AOF base and writes)."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])

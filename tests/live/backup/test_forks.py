@@ -18,6 +18,7 @@ def balance_at(site, second):
     return site.client().get("old:balance")
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(("build", "fork"), [(DEBIAN, "salvage"), (VALKEY, "old disk")], ids=str)
 def test_a_shortened_file_does_not_replace_stored_writes(build, fork, tmp_path):
     with deployed(tmp_path, build, "standalone", 1, "persistence: rdb+aof\n") as site:

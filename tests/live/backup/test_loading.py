@@ -12,7 +12,7 @@ from redkeep.install import condaforge
 from redkeep.keys.tempserver import LoadOptions, binary_at, run_temporary_server
 from redkeep.model.events import ignore
 
-pytestmark = [pytest.mark.live, pytest.mark.long]
+pytestmark = [pytest.mark.live]
 
 SERVERS = [p for p in condaforge.pinned("x86_64") if p.name.endswith("-server")]
 

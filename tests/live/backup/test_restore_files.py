@@ -16,7 +16,6 @@ from tests.live.servers import until
 from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
-long = pytest.mark.long
 
 #: With this much memory, a shard is loaded as a file. Zeros cost little in the store.
 BALLAST = 101_000_000
@@ -75,9 +74,9 @@ def watching_sizes(site):
     ("build", "mode", "count", "persistence"),
     [
         (VALKEY, "standalone", 1, "rdb"),
-        pytest.param(VALKEY, "cluster", 6, "rdb+aof", marks=long),
-        pytest.param(DEBIAN, "cluster", 6, "rdb", marks=long),
-        pytest.param(REDIS, "sentinel", 3, "aof", marks=long),
+        (VALKEY, "cluster", 6, "rdb+aof"),
+        (DEBIAN, "cluster", 6, "rdb"),
+        (REDIS, "sentinel", 3, "aof"),
     ],
     ids=str,
 )
@@ -113,7 +112,6 @@ def test_every_kind_of_key_comes_back_through_a_file(build, mode, count, persist
         assert not status["kept"]
 
 
-@long
 @pytest.mark.parametrize("persistence", ["rdb", "rdb+aof"])
 def test_all_servers_crash_just_after_the_restore(persistence, tmp_path):
     with deployed(tmp_path, VALKEY, "standalone", 2, f"replicas: 1\npersistence: {persistence}\n") as site:
@@ -139,7 +137,6 @@ def test_all_servers_crash_just_after_the_restore(persistence, tmp_path):
         assert persistence == "rdb" or not site.run("status", "--json").json["kept"]
 
 
-@long
 def test_a_second_is_loaded_as_a_file_and_later_writes_are_backed_up(tmp_path):
     with deployed(tmp_path, VALKEY, "standalone", 1, "persistence: rdb+aof\n") as site:
         client, server = with_ballast(site), site.admin(site.port)
@@ -161,7 +158,6 @@ def test_a_second_is_loaded_as_a_file_and_later_writes_are_backed_up(tmp_path):
             upload_writes(site)
 
 
-@long
 @pytest.mark.parametrize("moment", ["safety backup", "restart", "cancel"])
 def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path):
     with deployed(tmp_path, DEBIAN, "standalone", 2, "replicas: 1\npersistence: rdb\n") as site:
@@ -199,7 +195,6 @@ def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path
         assert client.get("marker") == b"present"
 
 
-@long
 def test_status_advises_no_promotion_while_a_restore_runs_on_the_primarys_host(tmp_path):
     with deployed(tmp_path, VALKEY, "standalone", 2, "replicas: 1\npersistence: rdb\n") as site:
         with_ballast(site)

@@ -120,7 +120,6 @@ def test_expired_keys_are_counted_and_can_be_brought_back(site, server):
     assert server.ttl("old:sess:7") == -1
 
 
-@pytest.mark.long
 def test_a_backup_of_only_expired_keys_deletes_nothing(site, server):
     time.sleep(1)
     server.set("sess", "v", ex=6)
@@ -131,7 +130,6 @@ def test_a_backup_of_only_expired_keys_deletes_nothing(site, server):
     assert server.dbsize() == 50
 
 
-@pytest.mark.long
 def test_matching_keys_that_stay_are_counted(site, server):
     fill(server, "cart", 5)
     backup = back_up(site)
@@ -194,7 +192,6 @@ def test_test_writes_are_not_taken_for_an_application(site, server):
     assert "writing" not in restore.result().ok().text
 
 
-@pytest.mark.long
 def test_a_continued_restore_saves_what_was_written_meanwhile(site, server):
     fill(server, "cart", 60_000)
     backup = back_up(site)
@@ -226,7 +223,6 @@ def test_a_continued_restore_saves_what_was_written_meanwhile(site, server):
     assert server.mget("before", "meanwhile") == ["v", "v"]
 
 
-@pytest.mark.long
 def test_ctrl_c_before_the_first_change_cancels_and_here_restores_without_a_job(site, server):
     fill(server, "cart", 5)
     backup = back_up(site)
@@ -253,7 +249,6 @@ def test_ctrl_c_before_the_first_change_cancels_and_here_restores_without_a_job(
     site.run("restore", "--follow").error(2, "no result of a restore", "passed through a computer")
 
 
-@pytest.mark.long
 def test_a_backup_leaves_room_in_a_small_redis_6(tmp_path):
     site = Site(tmp_path, "standalone", 1)
     engine = "engine: {flavor: redis, source: bundled, version: '6.2'}\n"
@@ -269,7 +264,6 @@ def test_a_backup_leaves_room_in_a_small_redis_6(tmp_path):
         site.destroy()
 
 
-@pytest.mark.long
 def test_the_writes_of_earlier_interruptions_stay_named(site, server):
     fill(server, "cart", 5)
     backup = back_up(site)

@@ -13,7 +13,7 @@ from tests.live.everykind.engines import DEBIAN, REDIS_6_2, VALKEY
 from tests.live.servers import until
 from tests.live.test_accounts import login, password_of
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 ACCOUNTS = 'accounts: {shop: {keys: ["shop:*"]}, reports: {read_only: true}, former: {enabled: false}}\n'
 
 

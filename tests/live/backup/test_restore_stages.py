@@ -56,6 +56,7 @@ def printed_restore(result):
     return shlex.split(re.findall(r"redkeep (restore \d.*)", result.stdout)[-1])
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("build", "mode", "count", "more", "how"),
     [

@@ -12,7 +12,7 @@ from tests.live.site import Site, TlsSite
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-@pytest.mark.parametrize("tls", [pytest.param(False, marks=pytest.mark.long), True], ids=["plain", "tls"])
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 def test_hash_whose_field_expires_is_backed_up_and_restored(tmp_path: Path, tls: bool) -> None:
     site = (TlsSite if tls else Site)(tmp_path, "standalone", 1, engine=available()[-1])
     site.write(f"backup: {{to: '{tmp_path}/store'}}\n" + ("tls: true\n" if tls else ""))

@@ -34,6 +34,7 @@ def backups(site):
     return site.run("backup", "list", "--json").ok().json["backups"]
 
 
+@pytest.mark.safety
 def test_an_emptied_store_is_a_problem_and_gets_a_new_snapshot(new_site, store):
     site = new_site()
     site.apply()

@@ -37,7 +37,7 @@ FILES = {
 
 @pytest.fixture(
     scope="module",
-    params=[DEBIAN, *(pytest.param(b, marks=pytest.mark.long) for b in (VALKEY, REDIS))],
+    params=[DEBIAN, VALKEY, REDIS],
     ids=str,
 )
 def site(request, tmp_path_factory):
@@ -53,6 +53,7 @@ def store(site, name, content):
     subprocess.run(command, input=content, check=True, capture_output=True)
 
 
+@pytest.mark.safety("debian")
 def test_a_restore_checks_an_unverified_backup_and_names_a_damaged_one(site):
     client, ids = site.client(), []
     for value in ("old", "unverified", "damaged"):
@@ -94,7 +95,7 @@ def test_files_that_a_server_has_sent_with_a_fault(site, kind):
     assert [each.returncode == 0 for each in results] == expected, results
 
 
-@pytest.mark.parametrize("build", [VALKEY, pytest.param(DEBIAN, marks=pytest.mark.long)], ids=str)
+@pytest.mark.parametrize("build", [VALKEY, DEBIAN], ids=str)
 def test_stored_writes_are_verified_without_memory_for_a_temporary_server(build, tmp_path):
     with deployed(tmp_path, build, "standalone", 1, "persistence: rdb+aof\n") as site:
         folder, server = deployment_folder(site) / "backup", site.admin(site.port)

@@ -47,6 +47,7 @@ def worse_than_info(document: Any) -> list[Any]:
     return [f for f in document["findings"] if f["severity"] != "info"]
 
 
+@pytest.mark.quick
 def test_a_healthy_deployment_has_no_errors_and_no_warnings(healthy: Redkeep) -> None:
     by_file = healthy("check", "--json").ok().json
     warnings = [f["rule"] for f in worse_than_info(by_file)]
@@ -71,6 +72,7 @@ def test_a_healthy_deployment_has_no_errors_and_no_warnings(healthy: Redkeep) ->
     assert urls["password"] not in str(by_url)
 
 
+@pytest.mark.quick
 def test_json_output_has_the_documented_keys(run: Redkeep, tmp_path: Path) -> None:
     with running(BINARY, tmp_path / "a", f"{REMOTE_ACCESS}tcp-keepalive 0\n") as server:
         result = run("check", f"127.0.0.1:{server.port}", "--json")

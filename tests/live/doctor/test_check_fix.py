@@ -70,6 +70,7 @@ def remaining_rules(result: FixResult) -> set[str]:
     return {f.rule for f in result.checked.report.findings}
 
 
+@pytest.mark.quick("valkey*")
 def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path) -> None:
     login = {"password": PASSWORD}
     with ExitStack() as stack:

@@ -25,7 +25,6 @@ def computed_figures(site: DrillSite, *arguments: str) -> dict[str, dict[str, An
     return {f["figure"]: f["values"] for f in document["computed"]["figures"]}
 
 
-@pytest.mark.long
 def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
     nodes = sentinel.status()
     primary = next(n["name"] for n in nodes if n["role"] == "primary")

@@ -79,7 +79,6 @@ def test_promoted_replica_accepts_writes_despite_min_replicas(binary: Binary, tm
         assert replica.client().append("k", "v") == 2
 
 
-@pytest.mark.long
 def test_fix_for_noreplicas_after_a_failover_allows_writes(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path, replicas=(MIN_ONE_REPLICA,)) as (primary, replica),
@@ -115,7 +114,6 @@ def test_only_the_primary_got_a_new_password(binary: Binary, tmp_path: Path, pas
         until(partial(has_replicas, servers[0], 1, NEW_PASSWORD))
 
 
-@pytest.mark.long
 def test_replica_and_sentinels_have_the_old_password(binary: Binary, tmp_path: Path) -> None:
     login = f"sentinel auth-pass shop {STRONG}\n"
     with (
@@ -169,7 +167,6 @@ def test_evictable_jobs_outside_database_0_are_reported(binary: Binary, tmp_path
         assert server.client().dbsize() == keys + 10
 
 
-@pytest.mark.long
 def test_loading_cluster_node_is_reported_as_the_cause(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         first, _, stopped = cluster.primaries
@@ -188,7 +185,6 @@ def test_loading_cluster_node_is_reported_as_the_cause(binary: Binary, tmp_path:
         assert not {f.rule for f in diagnosis.findings if not f.cause} & {"node-failing", "slots-uncovered"}
 
 
-@pytest.mark.long
 def test_a_cluster_node_announces_a_wrong_port(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         first, second, _ = cluster.primaries
@@ -227,7 +223,6 @@ def run_fix_commands(site: Site, fix: str) -> None:
     run_lines([f"cd {site.run.folder}; export HOME=$PWD", *lines], refused=True)
 
 
-@pytest.mark.long
 def test_redkeep_deployment_recovers_from_an_unkillable_script(tmp_path: Path) -> None:
     with (
         deployed(tmp_path, "standalone") as site,
@@ -241,7 +236,6 @@ def test_redkeep_deployment_recovers_from_an_unkillable_script(tmp_path: Path) -
         until(lambda: all(site.admin(port).get("k") for port in site.servers))
 
 
-@pytest.mark.long
 def test_redkeep_deployment_recovers_without_an_eligible_replica(tmp_path: Path) -> None:
     """The Sentinels try again by themselves. Until then, ``status`` reports the outage."""
     with deployed(tmp_path, "sentinel") as site:
@@ -257,7 +251,6 @@ def test_redkeep_deployment_recovers_without_an_eligible_replica(tmp_path: Path)
         until(lambda: site.admin(replica).append("k", "v") == 2, seconds=180)
 
 
-@pytest.mark.long
 def test_redkeep_deployment_recovers_from_full_memory(tmp_path: Path) -> None:
     with deployed(tmp_path, "standalone", "maxmemory: 32MiB\n") as site:
         with suppress(redis.OutOfMemoryError), site.client() as client:

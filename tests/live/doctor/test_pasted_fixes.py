@@ -102,7 +102,6 @@ def test_fix_restores_the_permissions_that_sentinels_need(binary: Binary, tmp_pa
 _DATA_BYTES = 2_400_000_000
 
 
-@pytest.mark.long
 @pytest.mark.skipif(
     os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 3 * _DATA_BYTES,
     reason="needs 7 GB of free memory",

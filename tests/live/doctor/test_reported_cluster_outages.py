@@ -22,7 +22,7 @@ from tests.live.doctor.test_reported_outages import CLUSTER_CONFIG, first_findin
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id
 from tests.live.servers import Binary, Server, available, free_port, running, until
 
-pytestmark = [pytest.mark.live, pytest.mark.long]
+pytestmark = [pytest.mark.live]
 
 
 @pytest.fixture

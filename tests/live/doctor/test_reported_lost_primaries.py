@@ -61,7 +61,6 @@ def test_an_intruder_made_the_server_a_replica(binary: Binary, tmp_path: Path) -
     in_public_network(body)
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/6751")
 def test_both_servers_stopped_and_only_the_replica_started(binary: Binary, tmp_path: Path) -> None:
     with (
@@ -83,7 +82,6 @@ def test_both_servers_stopped_and_only_the_replica_started(binary: Binary, tmp_p
             assert replica.client().get("k")
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/bitnami/charts/issues/3700")
 @pytest.mark.report("https://github.com/redis/redis/issues/4755")
 def test_all_servers_and_sentinels_wait_for_a_former_address(binary: Binary, tmp_path: Path) -> None:
@@ -139,7 +137,6 @@ def test_the_primary_came_back_empty_at_another_address(binary: Binary, tmp_path
             assert all(r.client().get("k") for r in replicas)
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/bitnami/charts/issues/5418")
 @pytest.mark.report("https://github.com/helm/charts/issues/21303")
 def test_the_former_primary_came_back_as_a_second_primary(binary: Binary, tmp_path: Path) -> None:
@@ -158,7 +155,6 @@ def test_the_former_primary_came_back_as_a_second_primary(binary: Binary, tmp_pa
             assert second.client().exists("k", "new") == 2
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/2728")
 def test_the_primary_is_a_replica_of_itself(binary: Binary, tmp_path: Path) -> None:
     with (
@@ -173,7 +169,6 @@ def test_the_primary_is_a_replica_of_itself(binary: Binary, tmp_path: Path) -> N
         assert replica.client().get("k")
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/5970")
 def test_the_quorum_needs_a_sentinel_that_was_lost_with_the_primary(binary: Binary, tmp_path: Path) -> None:
     with (
@@ -233,7 +228,6 @@ def test_the_new_primary_has_no_password(binary: Binary, tmp_path: Path) -> None
             write(primary, replica, key="new")
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/selcukusta/redis-sentinel-with-haproxy/issues/2")
 def test_the_primary_is_lost_and_the_sentinels_lack_the_password_of_the_replica(
     binary: Binary, tmp_path: Path
@@ -251,7 +245,6 @@ def test_the_primary_is_lost_and_the_sentinels_lack_the_password_of_the_replica(
             until(lambda: not any(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
 
 
-@pytest.mark.long
 def test_the_primary_is_lost_and_its_only_replica_is_empty(binary: Binary, tmp_path: Path) -> None:
     """The only copy is on the primary's disk. The fix protects it before and after a failover."""
     with (
@@ -293,7 +286,6 @@ def test_one_replica_was_promoted_by_hand_and_the_other_forgotten(binary: Binary
         assert forgotten.client().exists("k", "new") == 2
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/13658")
 def test_one_sentinel_names_another_primary_after_a_restart(binary: Binary, tmp_path: Path) -> None:
     """That Sentinel monitors the replica, and all Sentinels have the same epoch."""

@@ -129,7 +129,6 @@ def test_fix_recreates_a_deleted_data_folder(binary: Binary, tmp_path: Path) -> 
         assert server.client().get("k")
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/4561")
 def test_fix_replaces_a_primary_that_loads_its_data_for_minutes(binary: Binary, tmp_path: Path) -> None:
     """Sentinels accept LOADING as an answer, and start no failover."""
@@ -153,7 +152,6 @@ def test_fix_replaces_a_primary_that_loads_its_data_for_minutes(binary: Binary, 
                 kill(primary)
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/StackExchange/StackExchange.Redis/issues/2994")
 def test_fix_for_a_replica_that_refuses_reads_during_its_sync(binary: Binary, tmp_path: Path) -> None:
     """The replica answers MASTERDOWN, because its full sync never ends."""
@@ -190,7 +188,6 @@ def test_fix_for_a_primary_that_cannot_write_the_sync_snapshot(binary: Binary, t
 
 
 @needs_network
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/3416")
 @pytest.mark.report("https://github.com/redis/redis/issues/4405")
 @pytest.mark.parametrize(

@@ -34,7 +34,6 @@ def refuses_writes(server: Server) -> bool:
         return True
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/7753")
 def test_replica_with_the_only_copy_is_promoted_first(binary: Binary, tmp_path: Path) -> None:
     """Half of the Sentinels fail. Then the primary, which has no persistence, fails too."""
@@ -157,7 +156,6 @@ def test_a_replica_cannot_store_the_snapshot(binary: Binary, tmp_path: Path, log
         until(lambda: linked(replica))
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/5092")
 def test_the_sentinel_command_is_renamed(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica), ExitStack() as stack:
@@ -181,7 +179,6 @@ def test_the_sentinel_command_is_renamed(binary: Binary, tmp_path: Path) -> None
         assert not doctor(*sentinels).of("failover-blocked")
 
 
-@pytest.mark.long
 @pytest.mark.report("https://github.com/helm/charts/issues/19895")
 def test_sentinels_of_two_deployments_are_mixed(binary: Binary, tmp_path: Path) -> None:
     """The address of a replica is reused by a replica of the other deployment."""

@@ -64,7 +64,6 @@ class TestClients:
                 run_fix(found("misdirected-clients", primary, "accepts writes"))
                 assert not doctor(primary).of("misdirected-clients")
 
-    @pytest.mark.long
     def test_replica_that_the_file_does_not_have(self, binary, tmp_path):
         with deployed(Site(tmp_path, "standalone", 1, engine=binary)) as site:
             password = site.run("url", "--user", "admin", "--reveal", "--json").ok().json
@@ -74,7 +73,6 @@ class TestClients:
                 assert f"{other.port} is not in the deployment file" in site.run("check", "--json").stdout
             assert "misdirected-clients" not in site.run("check", "--json").stdout
 
-    @pytest.mark.long
     def test_idle_connections_that_the_timeout_will_close(self, server):
         server.client().config_set("timeout", 60)
         with connections(server, 1, "GET a"):
@@ -83,7 +81,6 @@ class TestClients:
             server.client().config_set("timeout", 0)
             assert not doctor(server).of("setting-risky")
 
-    @pytest.mark.long
     def test_workers_in_another_database(self, server):
         producer = server.client(db=1)
         with meanwhile(lambda: producer.lpush("jobs", 1)), connections(server, 1, "BRPOP jobs 0"):
@@ -116,7 +113,6 @@ class TestClients:
             application.execute_command("SUBSCRIBE", "news")
         assert doctor(server).only("refused-command").severity == "warning"
 
-    @pytest.mark.long
     def test_relief_from_forgotten_subscribers(self, server):
         server.client().config_set("maxclients", 100)
         with connections(server, 85, "SUBSCRIBE news"):
@@ -124,7 +120,6 @@ class TestClients:
             run_fix(doctor(server).only("too-many-connections"))
             assert not doctor(server).of("too-many-connections")
 
-    @pytest.mark.long
     def test_gateways_behind_one_address(self, server, tmp_path):
         with connections(server, 4, "PING") as gateways:
             for n, gateway in enumerate(gateways):
@@ -146,7 +141,6 @@ class TestSettings:
             run_fix(found("events-not-sent", server, "notify-keyspace-events"))
             assert not doctor(server).of("events-not-sent")
 
-    @pytest.mark.long
     def test_a_listener_on_one_shard(self, binary, tmp_path):
         with clustered(binary, tmp_path, extra="notify-keyspace-events Ex\n") as (one, other):
             with connections(one, 1, "SUBSCRIBE __keyevent@0__:expired"):
@@ -188,7 +182,6 @@ class TestSettings:
         with connections(server, 1, "BRPOP jobs 0"):
             found("setting-risky", server, "evict a whole queue")
 
-    @pytest.mark.long
     def test_too_few_replicas_after_a_failover(self, binary, tmp_path):
         with (
             replicated(binary, tmp_path, replicas=("min-replicas-to-write 1\n",)) as (primary, _),
@@ -203,7 +196,7 @@ class TestWork:
         [
             ("SCAN 0 MATCH cart:*", "few keys"),
             *(
-                pytest.param(*case, marks=pytest.mark.long, id=case[1])
+                pytest.param(*case, id=case[1])
                 for case in [
                     ("PING\nGET a", "PING a second"),
                     (f"EVAL 'return 1 --{'x' * 3000}' 0", "sends a script"),
@@ -220,7 +213,6 @@ class TestWork:
         with connected(server) as connection, sending(connection, commands, 1000):
             found("wasted-commands", server, words)
 
-    @pytest.mark.long
     def test_a_busy_leaderboard_is_no_trouble(self, server):
         for part in range(5):
             fill(server, 20_000, f"'ZADD', 'scores', i, string.rep('p', 150) .. {part} .. i")
@@ -231,12 +223,10 @@ class TestWork:
             until(lambda: doctor(server).only("big-key").severity == "info", seconds=20)
             assert not doctor(server).of("wasted-commands")
 
-    @pytest.mark.long
     def test_finished_jobs_of_bull(self, server):
         fill(server, 1000, "'HSET', 'bull:mail:' .. i, 'data', string.rep('x', 20000)")
         assert "removeOnComplete" in doctor(server).only("keys-without-expiry").fix
 
-    @pytest.mark.long
     def test_top_with_failing_commands_and_a_replica(self, binary, tmp_path):
         with (
             replicated(binary, tmp_path) as (primary, replica),

@@ -24,9 +24,7 @@ def log_of(server, folder):
     return " ".join(Redkeep(folder)("log", f"127.0.0.1:{server.port}").ok().stdout.split())
 
 
-@pytest.mark.parametrize(
-    "config", ["", pytest.param('logfile ""\n', marks=pytest.mark.long)], ids=["log file", "standard output"]
-)
+@pytest.mark.parametrize("config", ["", 'logfile ""\n'], ids=["log file", "standard output"])
 def test_crashes_are_reported_and_planned_restarts_are_not(binary: Binary, tmp_path: Path, config) -> None:
     def start(port=0):
         return running(binary, tmp_path, QUICK_CRASH + config, port=port)
@@ -74,7 +72,7 @@ def test_start_without_a_log_is_a_remark(any_binary: Binary, tmp_path: Path) -> 
         assert "its log was not read" in log_of(server, tmp_path)
 
 
-@pytest.mark.long  # on a busy machine, a Sentinel can stall, or start a failover of its own
+# Not for CI: on a busy machine, a Sentinel can stall, or start a failover of its own.
 @pytest.mark.parametrize("config", ["", NO_LOG], ids=["logs", "no logs"])
 def test_failover_is_linked_to_the_command_that_caused_it(any_binary: Binary, tmp_path: Path, config) -> None:
     with (
@@ -99,7 +97,6 @@ def test_failover_is_linked_to_the_command_that_caused_it(any_binary: Binary, tm
         assert link in log_of(sentinel, tmp_path)
 
 
-@pytest.mark.long
 def test_requested_failover_is_not_reported(any_binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(any_binary, tmp_path) as (old, _),

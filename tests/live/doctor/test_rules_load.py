@@ -48,7 +48,6 @@ def server(binary: Binary, tmp_path: Path) -> Iterator[Server]:
 
 
 class TestCommands:
-    @pytest.mark.long
     def test_frequent_keys_below_the_slow_log_threshold(self, server: Server) -> None:
         fill(server, 20_000, "'SET', 'session:' .. i, i")
         server.client().config_set("slowlog-log-slower-than", 10_000_000)
@@ -87,7 +86,6 @@ class TestCommands:
         assert "BRPOP" in finding.fix
         assert not findings("'LPUSH', 'jobs', i", "'RPOP', 'jobs'")
 
-    @pytest.mark.long
     def test_large_hash_is_found_without_the_slow_log(self, server: Server) -> None:
         fill(server, 20_000, "'HSET', 'user:' .. i, 'name', i")
         fill(server, 5000, "'HSET', 'settings', 'field' .. i, i")
@@ -95,21 +93,18 @@ class TestCommands:
         with flooding(server, "HGETALL", "settings", options="-c 4"):
             until(lambda: "settings (hash" in doctor(server).findings[0].evidence, seconds=12)
 
-    @pytest.mark.long
     def test_recurring_script_is_named_although_the_server_says_busy(self, server: Server) -> None:
         server.client().config_set("lua-time-limit", 50)
         script = "local t = redis.call('TIME')[1] + 2 repeat until redis.call('TIME')[1] + 0 >= t"
         with repeating(server, "EVAL", script, "0", pause=1):
             named_first("slow-commands", server, "EVAL (it calls TIME)", "127.0.0.1")
 
-    @pytest.mark.long
     def test_server_that_is_blocked_back_to_back(self, server: Server) -> None:
         with repeating(server, "DEBUG", "SLEEP", "4"):
             finding = named_first("slow-commands", server, "DEBUG SLEEP")
         assert finding.severity == "error"
 
 
-@pytest.mark.long
 class TestKeys:
     def test_hot_key(self, server: Server) -> None:
         fill(server, 20_000, "'SET', 'product:' .. i, 'text' .. i")
@@ -182,19 +177,16 @@ class TestClients:
         assert not report.of("clients-blocked")
         assert not [f for f in report.findings if "unexpected reply" in f.evidence]
 
-    @pytest.mark.long
     def test_wait_without_replicas(self, server: Server) -> None:
         with connections(server, 3, "SET a 1\r\nWAIT 1 0"):
             named_first("clients-blocked", server, "WAIT", "0 are connected")
 
-    @pytest.mark.long
     def test_connection_for_each_command(self, server: Server) -> None:
         with flooding(server, "GET", "a", options="-c 1 -k 0"):
             named_first("connection-churn", server, "from 127.0.0.1", "GET")
         assert not doctor(server).of("connection-churn")
 
 
-@pytest.mark.long
 class TestStalls:
     def test_stopped_server_is_not_blamed_on_the_application(self, server: Server) -> None:
         server.client().hset("user:1", "name", "a")

@@ -35,6 +35,7 @@ def server(binary: Binary, tmp_path: Path) -> Iterator[Server]:
         yield started
 
 
+@pytest.mark.quick("valkey*")
 def test_names_command_key_and_clients(run: Redkeep, server: Server) -> None:
     """The counters of LFU hold still. test_rules_load.py has the tests that find hot keys by their idle times."""
     address, client = f"127.0.0.1:{server.port}", server.client()
@@ -65,7 +66,6 @@ def test_names_command_key_and_clients(run: Redkeep, server: Server) -> None:
     assert max(len(line) + line.count("商品") * 2 for line in text.splitlines()) <= 80
 
 
-@pytest.mark.long
 def test_leaves_out_the_commands_of_another_redkeep(run: Redkeep, server: Server) -> None:
     address = f"127.0.0.1:{server.port}"
     with repeating(server, "INCR", "n", pause=0.01), program(*run.argv("check", address, "--watch", "0.1")):
@@ -81,7 +81,6 @@ def test_live_screen_ends_with_q(run: Redkeep, server: Server) -> None:
         assert screen.finish() == 0
 
 
-@pytest.mark.long
 def test_says_what_a_user_with_few_rights_cannot_see(run: Redkeep, server: Server) -> None:
     if server.binary.engine.version.major < 6:
         pytest.skip("no ACL")
@@ -98,7 +97,6 @@ def test_says_what_a_user_with_few_rights_cannot_see(run: Redkeep, server: Serve
     ]
 
 
-@pytest.mark.long
 def test_shards_side_by_side(run: Redkeep, binary: Binary, tmp_path: Path) -> None:
     with clustered(binary, tmp_path) as (a, b):
         a.client().eval("for i = 1, 6000 do redis.call('SET', '{app}:' .. i, i) end", 1, "{app}")
@@ -107,7 +105,6 @@ def test_shards_side_by_side(run: Redkeep, binary: Binary, tmp_path: Path) -> No
     assert shards[f"127.0.0.1:{b.port}"]["outlier"] == []
 
 
-@pytest.mark.long
 def test_deployment_file(run: Redkeep) -> None:
     run.write(f"name: topped\nmode: standalone\nhosts: [local]\nreplicas: 1\nport: {free_block(4)}\n")
     run("top").error(2)
@@ -137,7 +134,6 @@ def test_two_primaries_of_a_failover_are_one_shard(run: Redkeep, any_binary: Bin
     assert document["summary"].endswith("of 30.0 MiB.")
 
 
-@pytest.mark.long
 def test_keys_that_are_used_in_bursts(run: Redkeep, server: Server) -> None:
     with repeating(server, "EVAL", "for i = 1, 200 do redis.call('GET', KEYS[1]) end", "1", HOT, pause=0.3):
         document = until(

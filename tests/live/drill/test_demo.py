@@ -69,6 +69,7 @@ def read_until(process: subprocess.Popen[str], word: str) -> str:
     raise AssertionError(output)
 
 
+@pytest.mark.quick("sentinel")
 @pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
 def test_demo_with_once_runs_a_drill_and_cleans_up(run: Redkeep, mode: str) -> None:
     document = run("demo", "--once", "--json", "--mode", mode).ok().json

@@ -51,8 +51,7 @@ def _binary(name: str) -> Binary:
 VALKEY, VALKEY_9_0, REDIS, REDIS_6_2, DEBIAN = map(
     Build, ("valkey-9.1", "valkey-9.0", "redis-8.8", "redis-6.2", "debian")
 )
-#: `make test` runs only the default engine.
-BUILDS = [VALKEY, *(pytest.param(b, marks=pytest.mark.long) for b in (VALKEY_9_0, REDIS, REDIS_6_2, DEBIAN))]
+BUILDS = [VALKEY, VALKEY_9_0, REDIS, REDIS_6_2, DEBIAN]
 
 
 @contextmanager

@@ -58,7 +58,6 @@ def test_every_key_moves_to_another_shard(site: Site) -> None:
     assert differences(expected, read(primaries(site)), relative_expiry=True) == []
 
 
-@pytest.mark.long
 def test_keys_that_were_deleted_after_they_moved_stay_deleted_at_a_later_second(
     build: Build, site: Site
 ) -> None:
@@ -80,7 +79,6 @@ def test_keys_that_were_deleted_after_they_moved_stay_deleted_at_a_later_second(
     )
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("file", ["dump.rdb", "appendonly"])
 def test_files_of_the_shards_are_rescued_after_keys_have_moved(
     build: Build, site: Site, file: str, tmp_path: Path
@@ -104,7 +102,6 @@ def test_files_of_the_shards_are_rescued_after_keys_have_moved(
         assert differences(expected, read(new), logged=logged, relative_expiry=True, ignore=ignore) == []
 
 
-@pytest.mark.long
 def test_backup_returns_into_the_cluster_and_into_one_server(
     build: Build, site: Site, tmp_path: Path
 ) -> None:
@@ -119,7 +116,6 @@ def test_backup_returns_into_the_cluster_and_into_one_server(
         assert differences(expected, read(primaries(other))) == []
 
 
-@pytest.mark.long
 def test_migration_spreads_the_keys_over_the_cluster(build: Build, site: Site, tmp_path: Path) -> None:
     erase(primaries(site))
     with server(build, tmp_path, "repl-diskless-sync-delay 0\n") as old:
@@ -133,7 +129,6 @@ def test_migration_spreads_the_keys_over_the_cluster(build: Build, site: Site, t
     assert differences(expected, read(primaries(site)), relative_expiry=True) == []
 
 
-@pytest.mark.long
 def test_cluster_with_several_databases_names_the_stream_that_cannot_move(tmp_path: Path) -> None:
     with deployment(VALKEY, tmp_path, "cluster") as site:
         for port in site.servers:

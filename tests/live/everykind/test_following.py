@@ -15,7 +15,7 @@ from redkeep.model.targets import Access
 from tests.everykind import command_table, commands, differences, read, session
 from tests.live.everykind.engines import BUILDS, Build, server
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 NEED_A_FULL_PASS = {"FLUSHDB", "SWAPDB", "XSETID", "XCFGSET", "XIDMPRECORD", "ARSEEK"}
 

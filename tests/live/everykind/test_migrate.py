@@ -37,7 +37,6 @@ def test_key_by_key(build: Build, site: Site, tmp_path: Path) -> None:
     assert differences(expected, read(primaries(site))) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "config", ['rename-command PSYNC ""\n', "repl-diskless-sync-delay 0\n"], ids=["copy", "sync"]
 )
@@ -57,7 +56,7 @@ def test_as_a_job(build: Build, site: Site, config: str, tmp_path: Path) -> None
     assert differences(expected, read(primaries(site))) == []
 
 
-@pytest.mark.long
+@pytest.mark.quick("valkey-9.1")
 def test_by_replication_and_back(build: Build, site: Site, tmp_path: Path) -> None:
     new = primaries(site)
     erase(new)

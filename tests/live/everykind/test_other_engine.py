@@ -24,7 +24,7 @@ from tests.live.everykind.engines import (
 from tests.live.migrate.test_migrate import migrate
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 #: source, target, and what the refusal of the whole data set must name; empty if the target can store all of it
 PAIRS = [

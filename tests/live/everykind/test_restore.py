@@ -83,7 +83,6 @@ def test_matching_keys_and_their_undo_file(backed_up: BackedUp, tmp_path: Path) 
     assert differences(replaced, read(backed_up.servers)) == []
 
 
-@pytest.mark.long
 def test_keys_with_a_prefix(backed_up: BackedUp) -> None:
     erase(backed_up.servers)
     backed_up.restore(backed_up.id, "--keys", "*", "--prefix", "old:")
@@ -93,14 +92,12 @@ def test_keys_with_a_prefix(backed_up: BackedUp) -> None:
     )
 
 
-@pytest.mark.long
 def test_into_a_file(backed_up: BackedUp, tmp_path: Path) -> None:
     backed_up.restore(backed_up.id, "--out", str(tmp_path / "dump.rdb"))
     with server(REDIS if backed_up.build == REDIS else VALKEY, tmp_path) as servers:
         assert differences(backed_up.contents, read(servers)) == []
 
 
-@pytest.mark.long
 def test_into_a_deployment_with_sentinels(backed_up: BackedUp, tmp_path: Path) -> None:
     with deployment(backed_up.build, tmp_path, "sentinel") as other:
         backed_up.restore(backed_up.id, "--into", str(other.run.file))
@@ -113,7 +110,6 @@ def test_into_a_deployment_with_sentinels(backed_up: BackedUp, tmp_path: Path) -
         assert differences(backed_up.contents, read(replica)) == []
 
 
-@pytest.mark.long
 def test_cluster_without_the_databases_refuses(backed_up: BackedUp, tmp_path: Path) -> None:
     with deployment(backed_up.build, tmp_path, "cluster") as other, session(primaries(other)) as call:
         call("SET", "stays", 1)
@@ -124,7 +120,6 @@ def test_cluster_without_the_databases_refuses(backed_up: BackedUp, tmp_path: Pa
         assert list(read(primaries(other)).keys) == [(0, b"stays")]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("build", [VALKEY, REDIS], ids=str)
 def test_keys_of_a_kept_copy(build: Build, tmp_path: Path) -> None:
     written = []

@@ -87,11 +87,8 @@ async def assert_server_replies(host: LocalHost, server: str, cli: str, folder: 
 
 
 @needs_compiler
-@pytest.mark.slow
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(
-    "kind", [pytest.param("sdist with Redis 6.2", marks=pytest.mark.long), "Debian's Redis 7.0"]
-)
+@pytest.mark.parametrize("kind", ["sdist with Redis 6.2", "Debian's Redis 7.0"])
 async def test_real_sources_are_built(
     host: LocalHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
@@ -118,7 +115,6 @@ async def test_real_sources_are_built(
     await assert_server_replies(host, installed.server, installed.cli, tmp_path)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("version", ["6.0.674960", "3.2.311"])
 async def test_real_old_sources_are_refused(host: LocalHost, version: str) -> None:
     facts = await facts_of(host)

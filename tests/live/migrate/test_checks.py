@@ -61,14 +61,12 @@ def test_migrate_warns_about_cluster_incompatibilities_before_it_copies(site: Si
     assert "private" not in output
 
 
-@pytest.mark.long
 def test_vector_sets_are_refused_for_valkey(site: Site, tmp_path: Path) -> None:
     with running(binary_of("redis-8.6"), tmp_path) as old:
         old.client().execute_command("VADD", "points", "VALUES", 2, 1, 1, "first")
         site.run("migrate", f"127.0.0.1:{old.port}", "--yes").error(4, "points is a vector set")
 
 
-@pytest.mark.long
 def test_data_larger_than_one_shard_is_copied(site: Site, tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as old:
         client = old.client(socket_timeout=20)

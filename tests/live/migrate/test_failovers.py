@@ -14,7 +14,7 @@ from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import available, running, until
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
 @pytest.fixture

@@ -26,7 +26,6 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 OLD = available()[0]
 NO_PSYNC = 'rename-command PSYNC ""\n'
 WRITING_SCRIPT = "return redis.call('SET', KEYS[1], 'paid')"
-long = pytest.mark.long
 
 
 def attempt(site: Site, *arguments: str) -> CliResult:
@@ -53,9 +52,7 @@ def make_cluster(old: Server) -> None:
     until(lambda: "cluster_state:ok" in old.client().execute_command("CLUSTER", "INFO"))
 
 
-@pytest.mark.parametrize(
-    "mode", ["standalone", pytest.param("cluster", marks=long), pytest.param("sentinel", marks=long)]
-)
+@pytest.mark.parametrize("mode", ["standalone", "cluster", "sentinel"])
 def test_back_repairs_writes_that_the_old_version_skipped(mode: str, tmp_path: Path) -> None:
     """Redis 8 replicates HINCRBYFLOAT as HSETEX, which Redis 6.2 lacks."""
     site = Site(tmp_path, mode, 1 if mode == "standalone" else 3, engine=binary_of("redis-8.8"))
@@ -88,10 +85,10 @@ def test_back_repairs_writes_that_the_old_version_skipped(mode: str, tmp_path: P
 @pytest.mark.parametrize(
     ("version", "cluster"),
     [
-        pytest.param("default", False, marks=long),
+        ("default", False),
         ("redis-6.2", True),
-        *(pytest.param(v, False, marks=long) for v in ("redis-4.0", "redis-5.0", "redis-6.2", "redis-8.8")),
-        *(pytest.param(v, True, marks=long) for v in ("default", "valkey-9.1")),
+        *((v, False) for v in ("redis-4.0", "redis-5.0", "redis-6.2", "redis-8.8")),
+        *((v, True) for v in ("default", "valkey-9.1")),
     ],
 )
 def test_old_server_refuses_commands_scripts_and_functions(
@@ -120,7 +117,6 @@ def test_old_server_refuses_commands_scripts_and_functions(
     assert empty.admin(empty.port).get("early") == "paid"
 
 
-@long
 @pytest.mark.parametrize("version", ["redis-4.0", "redis-5.0"])
 def test_scripts_that_cannot_be_blocked_are_announced_and_noticed(
     empty: Site, version: str, tmp_path: Path
@@ -136,7 +132,6 @@ def test_scripts_that_cannot_be_blocked_are_announced_and_noticed(
         attempt(empty, "--finish").error(4, "has accepted writes", "--accept-loss")
 
 
-@long
 @pytest.mark.parametrize("version", ["redis-5.0", "redis-6.2"])
 def test_scripts_write_again_after_a_killed_cut_over(empty: Site, version: str, tmp_path: Path) -> None:
     with running(old_binary(version), tmp_path, NO_PSYNC) as old:
@@ -159,7 +154,7 @@ def test_scripts_write_again_after_a_killed_cut_over(empty: Site, version: str, 
         migrate(empty, "--cancel")
 
 
-@pytest.mark.parametrize("config", [NO_PSYNC, pytest.param("", marks=long)], ids=["copied", "replicated"])
+@pytest.mark.parametrize("config", [NO_PSYNC, ""], ids=["copied", "replicated"])
 def test_finish_notices_writes_after_the_old_server_lost_its_fence(
     empty: Site, config: str, tmp_path: Path
 ) -> None:
@@ -178,13 +173,14 @@ def test_finish_notices_writes_after_the_old_server_lost_its_fence(
         assert migrate(empty, "--finish", "--accept-loss")["blocked"] == "all"
 
 
+@pytest.mark.safety("replicated-empty")
 @pytest.mark.parametrize(
     ("config", "saved"),
     [
         ("", 0),
-        pytest.param("", 150, marks=long),
-        pytest.param(NO_PSYNC, 0, marks=long),
-        pytest.param(NO_PSYNC, 150, marks=long),
+        ("", 150),
+        (NO_PSYNC, 0),
+        (NO_PSYNC, 150),
     ],
     ids=["replicated-empty", "replicated-older", "copied-empty", "copied-older"],
 )
@@ -212,7 +208,6 @@ def test_old_server_that_lost_keys_does_not_wipe_the_copy(
     assert (new.dbsize(), new.incr("{k}199")) == (200, 200)
 
 
-@long
 def test_flushed_old_server_is_no_success_unless_that_is_accepted(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, "repl-diskless-sync-delay 0\n") as old:
         client = fill(old)
@@ -222,7 +217,6 @@ def test_flushed_old_server_is_no_success_unless_that_is_accepted(empty: Site, t
         assert "has no keys" in attempt(empty, f"127.0.0.1:{old.port}", "--accept-loss").ok().text
 
 
-@long
 def test_replication_resumes_after_a_broken_link_and_a_restart_with_all_keys(
     empty: Site, tmp_path: Path
 ) -> None:

@@ -6,14 +6,16 @@ import pytest
 
 from tests.live.servers import available, running
 from tests.live.site import Site
+from tests.pairing import paired
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(600), pytest.mark.long]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 SHAPES = {"standalone": (2, "replicas: 1\n"), "sentinel": (3, ""), "cluster": (3, "replicas: 0\n")}
 
 
-@pytest.mark.parametrize("way", ["back cancel", "abandon cancel", "cut-over finish"])
-@pytest.mark.parametrize("mode", SHAPES)
+@pytest.mark.parametrize(
+    ("way", "mode"), paired(["back cancel", "abandon cancel", "cut-over finish"], SHAPES), ids=str
+)
 def test_after_the_cutover(tmp_path_factory, mode, way):
     count, text = SHAPES[mode]
     site = Site(tmp_path_factory.mktemp("new"), mode, count, engine=available()[0])

@@ -23,6 +23,7 @@ from tests.live.servers import Binary, Server, available, downloaded, running, u
 from tests.live.site import Site, StoredRequests
 from tests.live.test_recovery import Power
 from tests.live.writer import Writer
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -33,9 +34,7 @@ FUNCTION = (
 )
 
 
-@pytest.fixture(
-    scope="module", params=["standalone", "cluster", pytest.param("sentinel", marks=pytest.mark.long)]
-)
+@pytest.fixture(scope="module", params=["standalone", "cluster", "sentinel"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The deployment has the newest available engine; the old server has the oldest."""
     mode = request.param
@@ -100,6 +99,7 @@ def following(site: Site, old: Server) -> None:
         migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
 
 
+@pytest.mark.safety("standalone")
 def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
     with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
         result = migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
@@ -152,7 +152,6 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
     assert migrate(site, "--back")["phase"] == "back"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("host_died", [False, True])
 @pytest.mark.usefixtures("following")
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
@@ -176,7 +175,6 @@ def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Serve
     assert writer.lost() == []
 
 
-@pytest.mark.long
 def test_old_server_counts_as_gone_only_if_it_does_not_answer(tmp_path: Path) -> None:
     """If the old server is gone, ``--finish`` keeps the copied keys, even after an interrupted cut-over.
 
@@ -219,7 +217,6 @@ def test_old_server_counts_as_gone_only_if_it_does_not_answer(tmp_path: Path) ->
         site.destroy()
 
 
-@pytest.mark.long
 def test_outdated_old_server_does_not_loop_on_full_syncs(tmp_path: Path) -> None:
     """The old server cannot load the new primary's snapshot, and would request about ten full syncs a second."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
@@ -247,9 +244,9 @@ def test_outdated_old_server_does_not_loop_on_full_syncs(tmp_path: Path) -> None
         site.destroy()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("version", [Version(5, 0, 6), Version(6, 2, 6)], ids=str)
-@pytest.mark.parametrize("mode", ["standalone", "cluster"])
+@pytest.mark.parametrize(
+    ("version", "mode"), paired([Version(5, 0, 6), Version(6, 2, 6)], ["standalone", "cluster"]), ids=str
+)
 def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_path: Path) -> None:
     """An old Redis disconnects its replicas when it is demoted, with the last writes in flight. Redis 5 cannot pause
     writes, and does not support ``--back``.
@@ -313,7 +310,6 @@ def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Serve
         site.run("migrate", f"127.0.0.1:{another.port}", "--yes").error(4, "has keys already")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("new", available(), ids=str)
 def test_single_server_is_migrated_into_a_cluster(new: Binary, tmp_path: Path) -> None:
     """Relies on undocumented behaviour: a Cluster node can replicate from a server outside the Cluster."""
@@ -383,7 +379,6 @@ def test_migration_works_if_old_sentinels_have_their_own_password(tmp_path: Path
         site.destroy()
 
 
-@pytest.mark.long
 def test_old_sentinels_redirect_clients_if_the_primary_name_is_the_same(tmp_path: Path) -> None:
     site, binary = Site(tmp_path, "sentinel", 3, engine=available()[-1]), available()[0]
     site.write()

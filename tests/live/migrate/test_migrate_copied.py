@@ -105,7 +105,7 @@ def test_cut_over_from_a_managed_service_needs_stopped_applications(tmp_path: Pa
         site.destroy()
 
 
-@pytest.mark.parametrize("tls", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("tls", [False, True])
 def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 1, engine=NEWEST)
     site.write()
@@ -134,7 +134,6 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
         site.destroy()
 
 
-@pytest.mark.long
 def test_redis_8_is_copied_to_valkey(tmp_path: Path) -> None:
     """Valkey cannot read the snapshots of Redis 8. ``--cancel`` empties the deployment and keeps the old server working."""
     engine = Engine("redis", Version(8, 6, 2))

@@ -11,6 +11,7 @@ from redkeep.state.secrets.pki import Pki
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
 from tests.live.test_tls_live import settings, with_tls_clients
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -18,9 +19,10 @@ BINARIES = [binary for binary in available() if binary.engine.tls]
 CONFIRMED = ("--yes", "--applications-ready", "--json")
 
 
-@pytest.mark.parametrize("mode", ["standalone", "cluster"])
 @pytest.mark.parametrize(
-    ("old_tls", "new_tls"), [(False, True), (True, False), (True, True)], ids=["new", "old", "both"]
+    ("old_tls", "new_tls", "mode"),
+    paired([(False, True), (True, False), (True, True)], ["standalone", "cluster"]),
+    ids=str,
 )
 def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Path) -> None:
     """The old server asks clients for certificates, as servers with TLS do by default."""

@@ -13,7 +13,7 @@ from tests.live.server_sources import redis_5
 from tests.live.servers import Binary, downloaded, running
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 SOURCES = ("redis-5.0", "redis-6.2", "redis-7.0", "redis-7.2", "redis-7.4", "redis-8.6", "valkey-9.0")
 

@@ -13,7 +13,7 @@ from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import Server, available, running, until
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 OLD_BINARY = available()[0]
 

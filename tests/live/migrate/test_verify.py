@@ -78,7 +78,6 @@ _ADD = {
 }
 
 
-@pytest.mark.long
 def test_large_keys_are_compared_while_they_are_written(tmp_path: Path) -> None:
     script = f"for i = tonumber(ARGV[1]), tonumber(ARGV[2]) do {' '.join(_ADD.values())} end"
     with replicated(available()[0], available()[-1], tmp_path) as (old, new):
@@ -120,7 +119,6 @@ def test_reading_a_stream_causes_no_difference(tmp_path: Path) -> None:
         assert differing_keys(old, new) == {"events"}
 
 
-@pytest.mark.long
 def test_vector_sets_are_compared_by_their_elements(tmp_path: Path) -> None:
     with replicated(binary_of("redis-8.6"), binary_of("redis-8.8"), tmp_path) as (old, new):
         for i in range(600):

@@ -81,9 +81,9 @@ def test_an_old_server_that_was_promoted_by_hand_can_be_kept(empty, tmp_path):
     ("mode", "method", "end"),
     [
         ("sentinel", [], ["--cancel"]),
-        pytest.param("sentinel", ["--copy"], ["--finish", "--accept-loss"], marks=pytest.mark.long),
-        pytest.param("cluster", [], ["--cancel"], marks=pytest.mark.long),
-        pytest.param("cluster", ["--copy"], ["--cancel"], marks=pytest.mark.long),
+        ("sentinel", ["--copy"], ["--finish", "--accept-loss"]),
+        ("cluster", [], ["--cancel"]),
+        ("cluster", ["--copy"], ["--cancel"]),
     ],
 )
 def test_an_abandoned_deployment_becomes_an_ordinary_one(own_site, tmp_path, mode, method, end):
@@ -167,7 +167,6 @@ def test_the_finish_that_status_advises_for_two_writers_is_accepted(empty, tmp_p
         migrate(empty, *words)
 
 
-@pytest.mark.long
 def test_a_crash_before_the_cutover_leaves_no_refused_advice_and_no_notice(own_site, tmp_path):
     site = own_site("sentinel", 3)
     with running(OLD, tmp_path / "old", QUICK) as old:

@@ -91,7 +91,6 @@ def test_refused_alert_is_retried_and_the_page_shows_no_old_numbers(tmp_path: Pa
         assert re.findall(r"redkeep_shard_(\w+)", get("metrics")) == ["writable"]
 
 
-@pytest.mark.long
 def test_delayed_recovery_message_does_not_follow_the_next_alert(tmp_path: Path) -> None:
     with closing(Receiver()) as receiver, replicated(available()[0], tmp_path) as (primary, *_):
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_ALERTS": receiver.url})
@@ -108,7 +107,6 @@ def test_delayed_recovery_message_does_not_follow_the_next_alert(tmp_path: Path)
         assert [title.partition(": ")[2] for title in receiver.titles] == ["the primary takes no writes"] * 2
 
 
-@pytest.mark.long
 def test_advice_about_a_failed_snapshot_ends_the_outage(tmp_path: Path, robots: Robots) -> None:
     with deployed(tmp_path, robots, "standalone", 1) as site, watching(site.run):
         admin = site.admin(site.servers[0])
@@ -125,7 +123,6 @@ def test_advice_about_a_failed_snapshot_ends_the_outage(tmp_path: Path, robots: 
         assert "Nothing to do" in robots.texts[-1]
 
 
-@pytest.mark.long
 def test_drill_reports_the_reason_of_a_refusal(tmp_path: Path, robots: Robots) -> None:
     robots.replies = [{"errcode": 310000, "errmsg": "keywords not in content"}] * 100
     with deployed(tmp_path, robots, "standalone", 1) as site, watching(site.run) as get:
@@ -133,7 +130,6 @@ def test_drill_reports_the_reason_of_a_refusal(tmp_path: Path, robots: Robots) -
         until(lambda: "keywords not in content" in str(get()["notices"]), what="the notice on the page")
 
 
-@pytest.mark.long
 def test_watch_agrees_with_status_that_no_failover_would_work(tmp_path: Path, robots: Robots) -> None:
     with deployed(tmp_path, robots, "sentinel", 3) as site, watching(site.run) as get:
         until(lambda: get()["state"] == "ok", seconds=90, what="a healthy page")
@@ -150,7 +146,6 @@ def test_watch_agrees_with_status_that_no_failover_would_work(tmp_path: Path, ro
         )
 
 
-@pytest.mark.long
 def test_kept_copy_is_announced_with_a_command_that_works(tmp_path: Path, robots: Robots) -> None:
     with deployed(tmp_path, robots, "standalone", 1) as site:
         admin = site.admin(site.servers[0])

@@ -13,7 +13,7 @@ from tests.live.receiver import Receiver
 from tests.live.servers import until
 from tests.live.site import Site
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(400)]
 
 
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])

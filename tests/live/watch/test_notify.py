@@ -97,13 +97,11 @@ def test_busy_service_is_asked_again(tmp_path: Path, robots: Robots) -> None:
     assert (robots.requests, len(robots.texts)) == (2, 1)
 
 
-@pytest.mark.long
 def test_page_of_a_proxy_does_not_count_as_sent(tmp_path: Path, robots: Robots) -> None:
     robots.replies = ["<html>Please log in</html>"] * 3
     run_test_option(tmp_path, robots, f"wecombot://{TOKEN}").error(1, "not one of WeCom", "Please log in")
 
 
-@pytest.mark.long
 def test_every_form_of_url_is_delivered(tmp_path: Path, robots: Robots) -> None:
     urls = [
         f"dingtalk://{TOKEN}",

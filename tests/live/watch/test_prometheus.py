@@ -19,7 +19,7 @@ from tests.live.servers import until
 from tests.live.site import Site
 from tests.ports import free_block
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(400)]
 
 
 @contextmanager

@@ -30,7 +30,7 @@ from tests.live.servers import until
 from tests.live.site import Site
 from tests.ports import free_block
 
-pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 #: The measurements of two clients on a busy machine may differ by this much.
 TOLERANCE_SECONDS = 2.0

@@ -34,6 +34,7 @@ def receiver() -> Iterator[Receiver]:
     receiver.close()
 
 
+@pytest.mark.quick
 def test_sentinel_failover_is_reported(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
     user = f"user watch on >{PASSWORD} {PERMISSIONS}\n"
     environment = {"HOME": str(tmp_path), "REDKEEP_PASSWORD": PASSWORD, "REDKEEP_ALERTS": receiver.url}
@@ -69,7 +70,6 @@ def test_sentinel_failover_is_reported(binary: Binary, receiver: Receiver, tmp_p
             assert process.wait(30) == 0, log.read_text()
 
 
-@pytest.mark.long
 def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
     run, log = Redkeep(tmp_path, environment={"HOME": str(tmp_path)}), tmp_path / "watch.log"
 

@@ -1,4 +1,4 @@
-"""The cases of the sweep. Only a Cluster with TLS is not ``long``."""
+"""The cases of the sweep."""
 
 from __future__ import annotations
 
@@ -8,9 +8,6 @@ from tests.lab import why_unavailable
 
 from . import table
 from .runner import CASES, attempt
-from .trial import Case
-
-QUICK = Case("cluster", tls=True, allow_from=False)
 
 
 def test_chinese_table_has_the_same_results():
@@ -21,9 +18,7 @@ def test_chinese_table_has_the_same_results():
 @pytest.mark.lab
 @pytest.mark.live
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "case", [pytest.param(c, id=f"{c.mode}-{c}", marks=() if c == QUICK else pytest.mark.long) for c in CASES]
-)
+@pytest.mark.parametrize("case", [pytest.param(c, id=f"{c.mode}-{c}") for c in CASES])
 def test_ports_admit_what_the_manual_says(case):
     if reason := why_unavailable():
         pytest.skip(reason)

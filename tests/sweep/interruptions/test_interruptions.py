@@ -9,7 +9,7 @@ from tests.releases.released import WITH_JOBS, source_of
 from .outcomes import outcomes
 from .points import points_of
 
-#: scenario -> its points in ``make test``
+#: scenario -> its points in ``make test-hosts``
 FIXED = {
     "destroy-keep": "killed after host nodes/stopsupervised #1",
     "restore-here": "killed after primary .*(FLUSHALL|BGSAVE) #1",
@@ -19,6 +19,7 @@ FIXED = {
 }
 
 
+@pytest.mark.safety
 @pytest.mark.live
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("scenario", FIXED)
@@ -27,7 +28,6 @@ def test_fixed_points(scenario, tmp_path):
 
 
 @pytest.mark.live
-@pytest.mark.long
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("scenario", ["restore-here", "migrate-replication-cancel"])
 def test_sweep_finds_the_faults_of_a_release(scenario, tmp_path):
@@ -37,7 +37,6 @@ def test_sweep_finds_the_faults_of_a_release(scenario, tmp_path):
 
 
 @pytest.mark.live
-@pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_a_restore_into_another_deployment_leaves_no_user(tmp_path):
     points = "killed after job: host write unfinished.json #3|error at job: primary ACL DELUSER"

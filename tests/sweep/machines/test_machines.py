@@ -27,6 +27,7 @@ def test_every_event_has_a_fixed_case() -> None:
     assert {case.event for case, _ in FIXED} == EVENTS.keys()
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(("case", "engine"), FIXED, ids=[case.event for case, _ in FIXED])
 def test_surviving_data_comes_back(case: Case, engine: str) -> None:
     if reason := why_unavailable():

@@ -47,6 +47,7 @@ def verdict(
     return comparison.decision[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("noise", [0.02, 0.1, 0.3])
 def test_equal_servers_are_rarely_called_different(noise: float) -> None:
     rng = random.Random(1)

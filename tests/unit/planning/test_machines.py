@@ -17,6 +17,8 @@ from redkeep.planning.request import Request
 from .simulate import Machine, Setup, bare
 from .simulatemachines import _COMPOSED, Site
 
+pytestmark = pytest.mark.hosts
+
 MEMBERS, SPARES = ["h0", "h1", "h2"], ["h3", "h4", "h5"]
 
 
@@ -153,6 +155,7 @@ def run(case: Case) -> bool:
     return site.has_read_store
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("mode", MODES)
 def test_one_apply_brings_back_what_has_survived(mode: str, event: str) -> None:

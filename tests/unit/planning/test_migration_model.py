@@ -6,6 +6,7 @@ from functools import cache
 from pathlib import Path
 from typing import get_args
 
+import pytest
 from tests.unit.planning.migrationmodel import World, events, facts, mended, request_of, run
 
 import redkeep
@@ -15,6 +16,8 @@ from redkeep.planning.migration.facts import Found
 from redkeep.planning.migration.next import Goal, Request, Step, route, ways_out
 from redkeep.planning.migration.states import State, state_of
 from redkeep.planning.migration.texts import advice, status_of
+
+pytestmark = pytest.mark.hosts
 
 REQUESTS = [
     *(Request(goal, loss) for goal in get_args(Goal) for loss in (False, True)),

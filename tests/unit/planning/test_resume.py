@@ -31,6 +31,8 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.plan import Plan
 from redkeep.run.converge import ONE_BY_ONE
 
+pytestmark = pytest.mark.hosts
+
 ENGINES = (
     Engine("redis", Version(6, 2, 14)),
     Engine("redis", Version(7, 0, 15)),

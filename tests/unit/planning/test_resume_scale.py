@@ -27,6 +27,8 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, even_shares
 from redkeep.planning.placing.survival import after_loss, placement_risk
 
+pytestmark = pytest.mark.hosts
+
 MODES = ("standalone", "sentinel", "cluster")
 
 
@@ -121,6 +123,7 @@ def test_old_primary_can_be_removed_after_a_failover(pair: tuple[Setup, Setup], 
     assert_scaled(after, world)
 
 
+@pytest.mark.long
 @fewer_examples
 @given(scalings(), st.integers(0, 40))
 def test_interrupted_change_of_size_can_be_reverted(pair: tuple[Setup, Setup], steps: int) -> None:
@@ -195,6 +198,7 @@ def test_dead_host_is_replaced_without_contacting_it() -> None:
     assert known == {s.id for s in world.servers.values() if s.runs}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failed", ["h1:6379", "h2:6380", "h5:6379"])
 def test_replica_that_moved_to_another_shard_changes_no_files(failed: str) -> None:
     """The engine can move replicas between shards. The order of peers in the hosts' files must not depend on that."""
@@ -233,6 +237,7 @@ def test_new_maxmemory_adds_and_removes_no_nodes() -> None:
     assert {s.action for s in plan_of(after, world)} == {"write-files", "set"}
 
 
+@pytest.mark.long("*-counts[1-4]*")
 @pytest.mark.parametrize("failover", [False, True])
 @pytest.mark.parametrize("counts", [(1, 3), (1, 2, 3), (2, 3), (1, 6), (2, 4)])
 @pytest.mark.parametrize(

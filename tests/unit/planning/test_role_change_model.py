@@ -33,6 +33,8 @@ from redkeep.planning.desired import Desired
 from redkeep.planning.replication import replication_steps
 from redkeep.planning.switchover import NOWHERE
 
+pytestmark = pytest.mark.hosts
+
 OLD, CANDIDATE, THIRD = SERVERS = range(3)
 NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1", "127.0.0.1:2")
 ADDRESSES = ("10.0.0.1,6379", "10.0.0.2,6379", "10.0.0.3,6379", "127.0.0.1,1", "127.0.0.1,2")
@@ -664,6 +666,7 @@ def chain_primary(state: State, number: int) -> int:
     return number
 
 
+@pytest.mark.long("*sentinel*-2*", "*sentinel-append*")
 @pytest.mark.parametrize("replicas", [1, 2])
 @pytest.mark.parametrize("durable", [True, False], ids=["append-only file", "snapshot"])
 @pytest.mark.parametrize("sentinels", [True, False], ids=["sentinel", "standalone"])
