@@ -19,7 +19,8 @@ from typing import Any
 from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
 from redkeep.backup.forks import by_descent, own_periods
 from redkeep.errors import UsageError
-from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
+from redkeep.keys.datafiles.gaps import Span, spans
+from redkeep.keys.datafiles.replay import for_replay, words_of
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run, again
 from redkeep.model.finding import either
@@ -168,45 +169,33 @@ def flushes_in(available: Sequence[Chain]) -> list[tuple[Flush, int]]:
     ]
 
 
-def prepare_aof(path: Path, second: int) -> None:
-    """Truncates an AOF after ``second``, and rewrites the commands that a temporary server would run differently."""
-    if not path.stat().st_size:
-        return
+def prepare_aof(path: Path, second: int) -> list[Span]:
+    """Truncates an AOF after ``second``, and rewrites the commands that a temporary server would run differently.
+
+    Also takes out holes and torn transactions. Returns the holes, and any other damage.
+    """
+    if not (size := path.stat().st_size):
+        return []
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        end, rewritten = _scan(data, second)
-        if rewritten:
+        changes = sorted(spans(data, second), key=lambda span: (span.begin, -span.end))
+        damage = [span for span in changes if span.kind in ("zeros", "damaged")]
+        while changes and changes[-1].end == size and changes[-1].kind != "rewritten":
+            size = changes.pop().begin
+        if changes:
             path.unlink()  # the mapping stays readable
             with path.open("wb") as changed, memoryview(data) as view:
                 copied = 0
-                for start, stop in rewritten:
+                for kind, start, stop, _ in changes:
+                    if start < copied:  # a command of a torn transaction
+                        continue
                     changed.write(view[copied:start])
-                    changed.write(for_replay(words_of(data[start:stop])) or data[start:stop])
+                    if kind == "rewritten":
+                        changed.write(for_replay(words_of(data[start:stop])) or data[start:stop])
                     copied = stop
-                changed.write(view[copied:end])
-            return
-    os.truncate(path, end)
-
-
-def _scan(data: mmap.mmap, second: int) -> tuple[int, list[tuple[int, int]]]:
-    """Returns the offset at which ``second`` ends, and the start and end of each command to rewrite.
-
-    The server writes #TS:SECONDS before the first command of each second.
-    """
-    size, end, rewritten = len(data), 0, list[tuple[int, int]]()
-    while (line := data.readline()).endswith(b"\n"):
-        if line.startswith(b"*"):
-            for _ in range(int(line[1:])):
-                argument_length = int(data.readline()[1:] or b"0")
-                position = data.tell() + argument_length + len(b"\r\n")
-                if position > size:  # the last command is incomplete
-                    return end, rewritten
-                data.seek(position)
-            if REWRITTEN_START.match(data, end):
-                rewritten.append((end, data.tell()))
-        elif line.startswith(b"#TS:") and int(line[4:]) > second:
-            break
-        end = data.tell()
-    return end, rewritten
+                changed.write(view[copied:size])
+            return damage
+    os.truncate(path, size)
+    return damage
 
 
 def with_other_backup(*choice: str) -> Run:

@@ -27,7 +27,7 @@ from redkeep.keys.tempserver import (
 )
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.events import Emit
+from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import iso_time
 from redkeep.run.progress import ProgressMeter
 
@@ -67,6 +67,7 @@ async def download_snapshot(
     snapshot: ShardSnapshot,
     folder: Path,
     progress: ProgressMeter,
+    emit: Emit,
 ) -> None:
     """Downloads the files of one snapshot into ``folder``, and checks the SHA-256."""
 
@@ -84,8 +85,11 @@ async def download_snapshot(
         await download(aof_folder / "commands.aof", "appended", chain)
         size = (aof_folder / "commands.aof").stat().st_size
         expected_size, _ = snapshot.chain.pieces[-1]
-        intact_until = snapshot.chain.time_at_byte(size)
-        if size < expected_size and second > intact_until:
+        intact_until = snapshot.chain.time_at_byte(size) if size < expected_size else second
+        damage = await asyncio.to_thread(prepare_aof, aof_folder / "commands.aof", second)
+        if damage and damage[-1].kind == "damaged":
+            intact_until = min(intact_until, damage[-1].second - 1)
+        if second > intact_until:
             last_good = iso_time(max(intact_until, snapshot.chain.since))
             raise RedkeepError(
                 tr(
@@ -94,7 +98,13 @@ async def download_snapshot(
                 where=tr("backup chain {chain}, after {time}", chain=chain, time=last_good),
                 next=with_other_backup("--at", last_good),
             )
-        await asyncio.to_thread(prepare_aof, aof_folder / "commands.aof", second)
+        if damage:
+            note = tr(
+                "the stored writes have a hole after {time}, as a full disk leaves it. The writes behind it are used. "
+                "If the disk was full more than once, some writes of that time can be missing",
+                time=iso_time(max(damage[0].second, snapshot.chain.since)),
+            )
+            emit(Note(note))
         manifest = "file base.rdb seq 1 type b\nfile commands.aof seq 1 type i\n"
         (aof_folder / "appendonly.aof.manifest").write_text(manifest, encoding="ascii")
     if digest != snapshot.sha256:

@@ -191,7 +191,7 @@ async def _measure_backup(
     with temporary_folders(store.folder, backup, None) as folders:
         progress = ProgressMeter(tr("downloading"), backup.bytes, emit)
         for snapshot, folder in folders.items():
-            await download_snapshot(store.script, backup, snapshot, folder, progress)
+            await download_snapshot(store.script, backup, snapshot, folder, progress, emit)
         progress.end()
         for snapshot, folder in folders.items():
             tally, more = await measure_snapshot(snapshot.node, folder, server, emit)

@@ -86,7 +86,7 @@ async def rehearse(
         download_began = time.monotonic()
         progress = ProgressMeter(tr("downloading"), chosen.bytes, emit)
         for snapshot, folder in folders.items():
-            await download_snapshot(script, chosen, snapshot, folder, progress)
+            await download_snapshot(script, chosen, snapshot, folder, progress, emit)
         progress.end()
         download_seconds = time.monotonic() - download_began
         binary = await binary_at(

@@ -95,6 +95,7 @@ class FactsQuery(Value):
             TABLE=self.table,
             WITH_FIREWALLS=self.own_rules is not None,
             TABLE_AS_LOADED=self.table_as_loaded,
+            SUSPECTS=script("facts/suspects"),
             KEPT_QUERY=kept_query(self.base, self.user),
         )
 

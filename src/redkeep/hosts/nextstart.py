@@ -30,4 +30,5 @@ def parse_next_start(parts: Mapping[str, list[str]], *, systemd: bool) -> NextSt
         overridden,
         tuple(dict.fromkeys(parts["barred"])),
         frozenset(parts["incomplete"]),
+        frozenset(parts["suspect"]),
     )

@@ -11,8 +11,8 @@ from redkeep.model.finding import Finding, Severity, listed
 from redkeep.model.values import Value
 
 _COREUTILS = (
-    "base64", "basename", "cat", "chmod", "chown", "comm", "cp", "cut", "date", "dd", "df", "dirname", "du", "env", "head",
-    "id", "ln", "ls", "mkdir", "mkfifo", "mktemp", "mv", "nproc", "od", "paste", "readlink", "rm", "rmdir", "seq",
+    "base64", "basename", "cat", "chmod", "chown", "comm", "cp", "cut", "date", "dd", "df", "dirname", "du", "env", "fold",
+    "head", "id", "ln", "ls", "mkdir", "mkfifo", "mktemp", "mv", "nproc", "od", "paste", "readlink", "rm", "rmdir", "seq",
     "sha256sum", "sleep", "sort", "stat", "sync", "tail", "tee", "timeout", "touch", "tr", "truncate", "uname", "uniq", "wc",
 )  # fmt: skip
 
@@ -27,7 +27,7 @@ NEEDED = {
     tr("Redkeep's firewall"): ("nft",),
     "backups": ("cmp", "xargs"),
     tr("backups of Valkey 9 with TLS"): ("openssl",),
-    "application.deny": ("awk",),
+    tr("the append-only file"): ("awk",),
     "data_dir": ("mountpoint",),
     tr("taking over servers"): ("awk", "setsid", "ss", "xargs"),
     tr("redkeep check and redkeep watch"): ("awk",),

@@ -6,6 +6,7 @@
 - ``outdated.sh`` keeps servers that have missed a restore from being promoted.
 - ``supervise.sh`` replaces systemd where there is none.
 - ``salvage.sh`` makes damaged data files loadable.
+- ``aof/`` finds failed writes, holes and torn transactions in an append-only file.
 - ``lock.sh`` holds the operator's lock.
 - ``facts/`` and ``logs/`` read the state of a host and its servers. They change nothing.
 - ``files/`` writes files, ``install/`` installs an engine, and ``setup/`` prepares a host for its nodes.

@@ -29,3 +29,5 @@ class NextStart(Value):
     barred: tuple[str, ...] = ()
     #: the folders of running servers that lack a part of their append-only file
     incomplete: frozenset[str] = frozenset()
+    #: the folders of running servers whose append-only file was not rewritten after a failed write
+    suspect: frozenset[str] = frozenset()

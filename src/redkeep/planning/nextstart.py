@@ -55,7 +55,7 @@ def next_start_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         for node in nodes:
             if why := refused_lines(node, observed):
                 yield node.step("files", "mend-config", why, unknown=tuple(unknown_settings(node, observed)))
-            if why := _incomplete(node, observed):
+            if why := _incomplete(node, observed) or _suspect(node, observed):
                 yield node.step("persistence", "restore-aof", why)
 
 
@@ -77,7 +77,7 @@ def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Cond
             if lines := refused_lines(node, observed):
                 stopped = frozenset([node.name]) - observed.views.keys()
                 yield failing(node.name, tr("it cannot start, because {lines}", lines=lines), stopped)
-            if why := _incomplete(node, observed):
+            if why := _incomplete(node, observed) or _suspect(node, observed):
                 yield failing(node.name, why)
         if nodes and (why := _barred(facts.next_start.barred)):
             yield failing(host, why, frozenset(n.name for n in nodes) - observed.views.keys())
@@ -107,3 +107,15 @@ def _incomplete(node: DesiredNode, observed: Observed) -> str:
     if is_writing or is_new or view.info.get("aof_enabled") != "1" or has_lost_its_files(node, observed):
         return ""
     return tr("a part of its append-only file was deleted, so a restart would lose its keys")
+
+
+def _suspect(node: DesiredNode, observed: Observed) -> str:
+    """While writes still fail, that is the problem, and a rewrite would not help."""
+    view = observed.views.get(node.name)
+    if view is None or node.paths.name not in observed.facts[node.host].next_start.suspect:
+        return ""
+    if view.info.get("aof_enabled") != "1" or view.info.get("aof_last_write_status") == "err":
+        return ""
+    return tr(
+        "a write to its append-only file has failed, so a restart could lose writes until that file is rewritten"
+    )

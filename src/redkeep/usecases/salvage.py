@@ -84,7 +84,7 @@ async def salvage(
                 "It copies the data of {copy}. Writes that only its own files have are missing",
                 copy=copy.name,
             )
-        else:
+        elif not verdict.startswith("gaps"):  # no backup reaches further than the end of the file
             backup, command = await later_backup(
                 deployment, state, 0 if verdict == "empty" else int(verdict.split()[-1])
             )
@@ -158,6 +158,12 @@ def _describe_loss(verdict: str, file: Path) -> str:
         case ["cut", lost, total, _]:
             return tr(
                 "Its append-only file loses the last {lost} of {total}, and the writes in that part",
+                lost=human(int(lost)),
+                total=human(int(total)),
+            )
+        case ["gaps", lost, total, _]:
+            return tr(
+                "Its append-only file loses {lost} of {total} in holes and torn transactions. The writes behind them stay",
                 lost=human(int(lost)),
                 total=human(int(total)),
             )

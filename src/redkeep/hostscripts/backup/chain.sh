@@ -97,6 +97,7 @@ upload_writes() {
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
             link_files "$data" "$folder" "$manifest"
             upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
+            check_intact "$node" "$folder"
             check_appending "$info"
             check_clock "$ahead" "$now"
             # Start a new chain once a day.
@@ -116,6 +117,7 @@ upload_writes() {
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")" "$(fork_fields "$node/data" "$info" "$now" "$since" "$folder")"
     upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
+    check_intact "$node" "$folder"
     check_appending "$info"
     check_clock "$ahead" "$now"
 }
@@ -164,7 +166,7 @@ begin_chain() {
     local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 fork=$6 id
     id=$(date -u +%Y%m%d-%H%M%S)
     name=$(stored_name "$PORT")
-    rm -f "$TEMP/leftovers" "$folder"/{flushes,stamp}
+    rm -f "$TEMP/leftovers" "$folder"/{flushes,stamp,hole}
     # shellcheck disable=SC2094 # both only read the file
     pack "$TEMP/sum" <"$folder/$base" | upload "chains/$name/$id/base.rdb.gz" "$(stat -Lc %s "$folder/$base")" || store_failed
     printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, %s, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "version": 1}\n' \
@@ -182,9 +184,15 @@ begin_chain() {
 
 # upload_commands FOLDER UNTIL: uploads the commands appended since the last call.
 upload_commands() {
-    local folder=$1 until=$2 file start total chain piece
+    local folder=$1 until=$2 file start total chain piece hole
+    if [ -e "$folder/hole" ] && [ "$(<"$folder/hole")" = "$(<"$folder/sent")" ]; then return; fi
     start=$(<"$folder/sent") total=$(command_bytes "$folder")
     [ "$total" -ge "$start" ] || { rm "$folder/id" && fail "the append-only file of $HOST:$PORT became shorter; the next upload starts with a new base"; }
+    hole=$(offset_of_hole "$folder" "$start" "$total")
+    if [ -n "$hole" ]; then
+        total=$hole until=$(last_whole_second "$folder" "$hole")
+        echo "$hole" >"$folder/hole"
+    fi
     chain=chains/$name/$(<"$folder/id")
     piece=$start-$total-$until.aof.gz
     commands_between "$folder" "$start" "$total" | gzip -1 | upload "$chain/$piece" $((total - start)) || store_failed
@@ -205,7 +213,8 @@ end_chain() {
     if [ "$source" = "$(<"$folder/source")" ] && [ -n "$(command_files "$folder")" ]; then
         file=$(command_files "$folder" | tail -n 1)
         [ "$(command_bytes "$folder")" -le "$(<"$folder/sent")" ] || upload_commands "$folder" $(($(stat -c %Y "$folder/$file") - 1))
-        if [ "$(manifest_files i <<<"$manifest" | aof_number)" = $(($(aof_number <<<"$file") + 1)) ] && has_room "$folder"; then
+        if [ "$(manifest_files i <<<"$manifest" | aof_number)" = $(($(aof_number <<<"$file") + 1)) ] &&
+            [ ! -e "$folder/hole" ] && has_room "$folder"; then
             rm -rf "$ended"
             mkdir -p "$ended"/{chain,next}/appendonlydir
             mv "$folder"/{*.rdb,*.aof} "$ended/chain/appendonlydir"

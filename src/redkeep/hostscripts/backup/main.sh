@@ -52,6 +52,7 @@ umask 077
 #include backup/prune.sh
 #include backup/fork.sh
 #include backup/written.sh
+#include backup/damage.sh
 #include backup/clock.sh
 #include backup/chainfiles.sh
 #include backup/chain.sh

@@ -6,9 +6,13 @@
 # after NOW, and from before the check that their base is still the server's base.
 written_until() {
     local until=$(($3 - AOF_DELAY_S)) file changed=0
+    if ! field_is aof_last_write_status ok "$2"; then # each failed attempt changes the time of the file
+        last_whole_second "$1" "$(command_bytes "$1")"
+        return
+    fi
     # INFO does not tell a normal rewrite from the one that follows appendonly yes.
-    if ! { field_is aof_enabled 1 "$2" && field_is aof_last_write_status ok "$2" &&
-        field_is aof_rewrite_in_progress 0 "$2" && field_is aof_rewrite_scheduled 0 "$2"; }; then
+    if ! { field_is aof_enabled 1 "$2" && field_is aof_rewrite_in_progress 0 "$2" &&
+        field_is aof_rewrite_scheduled 0 "$2"; }; then
         file=$(command_files "$1" | tail -n 1)
         [ -z "$file" ] || changed=$(($(stat -c %Y "$1/$file") - 1))
         [ "$changed" -ge "$until" ] || until=$changed

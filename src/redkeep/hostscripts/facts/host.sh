@@ -5,7 +5,7 @@
 #
 # Variables: BASE, NAME, DATA_DIR, OPERATOR_LOCK, SERVER_USER, MAY_USE_SYSTEMD, TABLE, TABLE_AS_LOADED, WITH_FIREWALLS.
 # Lists: KERNEL_FILES, FILES, PRESENT, UNITS, FOLDERS.
-# KEPT_QUERY is the command that lists the kept copies (hosts/keptcopies.py).
+# KEPT_QUERY is the command that lists the kept copies (hosts/keptcopies.py). SUSPECTS is the text of suspects.sh.
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 
 #include firewall/read.sh

@@ -46,3 +46,7 @@ for n in $running; do
 done
 # The end of a rewrite replaces the files between two reads, so look twice.
 echo @incomplete; [ -z "$appending" ] || [ -z "$(incomplete_logs)" ] || incomplete_logs
+echo @suspect; if [ "$appending" ]; then
+    # shellcheck disable=SC2086 # a list of words
+    as_user "$SERVER_USER" timeout 5 sh -c "$SUSPECTS" sh "$BASE" $appending
+fi

@@ -24,7 +24,7 @@ read_disk() {
     is_number "$log_size" || log_size=0
     ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
     complete_manifest
-    strip_zeros
+    repair_aof
     $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
     last_persistence=${K_AOF:-$last_persistence}
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer

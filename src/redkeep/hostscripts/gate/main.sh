@@ -16,10 +16,11 @@
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
 # standalone mode the node copies the newer writes from its replica, and then becomes the primary again.
 #
-# Needs bash >= 4.2, coreutils, find, grep, sed and flock. Settings are in N/conf/gate.env. Files in N/data:
+# Needs bash >= 4.2, coreutils, awk, find, grep, sed and flock. Settings are in N/conf/gate.env. Files in N/data:
 #   gate.boot     boot ID, persistence mode and log size at the last start
 #   gate.address  the last evidence that this machine is the member (address.sh)
 #   gate.waits    exists while the gate waits for a majority of hosts, or for its address
+#   gate.mended   its time is that of the last repair of the append-only file
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
@@ -44,6 +45,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include gate/disk.sh
 #include gate/repair.sh
+#include gate/mend.sh
 
 #include gate/keeping.sh
 #include gate/restored.sh

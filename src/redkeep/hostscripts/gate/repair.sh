@@ -10,6 +10,13 @@ last_commands() {
     done <appendonlydir/appendonly.aof.manifest
 }
 
+# repair_aof: sets STRIPPED if bytes were taken out since the last start, also by an earlier run of the gate.
+repair_aof() {
+    strip_zeros
+    mend_aof
+    if [ gate.mended -nt gate.boot ]; then STRIPPED=true; fi
+}
+
 # strip_zeros: after a power cut, a file system can show zeros in place of blocks that it had not written. They hold no
 # data, since every command ends with a line break, but the server refuses to load them. Sets STRIPPED.
 strip_zeros() {

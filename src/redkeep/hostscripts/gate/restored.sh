@@ -36,6 +36,7 @@ start_refilled() {
     [ -e .redkeep-refill ] && [ ! -e gate.boot ] || return 0
     for file in .redkeep-staged/*; do [ ! -e "$file" ] || mv "$file" . || exit 1; done
     rm -rf .redkeep-staged
+    mend_aof # a stored piece can end within a transaction
     [ "$MODE" = cluster ] || rm -f .redkeep-refill
     allow_start "the first start of a shard that has no other copy"
 }

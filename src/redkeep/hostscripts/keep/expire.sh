@@ -7,6 +7,7 @@ RESERVE_KB=$((256 * 1024))
 # expire: deletes the folders whose time is over. While the disk is short of room, deletes the files of the oldest ones.
 expire() {
     local folders=(kept/[0-9]*) folder now left text
+    if [ -d kept/cut ]; then find kept/cut -mmin +$((KEEP_SECONDS / 60)) -delete 2>/dev/null; fi # see gate/mend.sh
     [ -d "${folders[0]}" ] || return 0
     printf -v now '%(%s)T' -1
     left=${#folders[@]}

@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Keeps a server's files when a full sync replaces them, unless it is known that no write is lost by that. The result
 # is a folder N/data/kept/ID with those files and a record of which writes might be missing (docs/lost-writes.md).
+# It also has the append-only file rewritten after a failed write (rewrite.sh).
 #
 # keep N              looks once at the server whose folder is N, and deletes old copies
 # keep                the same for all servers of this host; a timer runs it every minute
 # keep --ended UNIT   runs after each run of the timer, and notes whether it hit its time limit
 # keep --started N    runs in the background after a start; see follow_start
 # keep --stopping N   runs before a stop, after the switchover
+# keep --damaged N    runs when the backup has found a hole in the append-only file
 #
 # The gate does the same before each start (gate/keeping.sh). Needs bash >= 4.2, coreutils, find, grep, sed and flock.
 # SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
@@ -30,6 +32,8 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include keep/expire.sh
 
+#include keep/rewrite.sh
+
 # ---------------------------------------------------------------- main
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
@@ -48,7 +52,7 @@ if [ "$1" = --ended ]; then
 fi
 OPTION=
 [[ $1 != --* ]] || { OPTION=$1 && shift; }
-NODE=${1:?usage: keep [--started | --stopping] NODE_FOLDER}
+NODE=${1:?usage: keep [--started | --stopping | --damaged] NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 1
 load_settings ${OPTION:+"$OPTION"}
@@ -61,4 +65,8 @@ if [ "$OPTION" = --started ]; then
     exit 0
 fi
 lock_kept && expire # first: on a full disk, this makes the room that a look needs
+INFO=
 look "$OPTION"
+status=$?
+rewrite_if_suspect "$OPTION"
+exit $status

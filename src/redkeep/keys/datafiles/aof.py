@@ -29,6 +29,8 @@ _MAX_WORD_BYTES = 64 << 10
 _MAX_REWRITTEN_BYTES = 64 << 20
 #: How far to search for the next valid command after damage.
 _MAX_SEARCH_BYTES = 1 << 30
+#: Zeros do not count for that, up to this size: a hole grows for as long as the disk is full.
+_MAX_HOLE_BYTES = 64 << 30
 #: Maximum number of flushes, and of damaged ranges, in a summary.
 _MAX_LISTED = 1000
 #: Prefix of the problem text for a file that a crash truncated but that is otherwise intact.
@@ -227,12 +229,19 @@ class AofReader:
         self._content, self._file_name = content, name
         self._pending_ranges: list[tuple[int, int]] = []  # byte ranges to keep, not written yet
         self._transaction_ranges: list[tuple[int, int]] | None = None  # None outside of MULTI ... EXEC
+        #: where a later process went on inside the open transaction (see ``gaps.py``)
+        self._restart: int | None = None
         self._replacements: dict[int, bytes] = {}  # offset of a range -> what to write in its place
         at, deadline = begin, time.monotonic() + self.timeout_s
-        self.intact_bytes, intact = begin, True
+        self.intact_bytes, intact, selection = begin, True, list[bytes]()
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
+                is_first = offset > at if state.timestamp else words == selection
+                if is_first and self._transaction_ranges and self._restart is None:
+                    self._restart = offset
+                if words[0] == b"SELECT":
+                    selection = words
                 self._handle_command(offset, end, words, state.timestamp)
                 at = end
                 if intact:
@@ -282,7 +291,7 @@ class AofReader:
             self._drop_transaction()
             self._transaction_ranges = [(offset, end)]
         elif name == "exec":
-            transaction, self._transaction_ranges = self._transaction_ranges, None
+            transaction, self._transaction_ranges, self._restart = self._transaction_ranges, None, None
             if transaction:  # an EXEC without MULTI results from damage
                 for piece in (*transaction, (offset, end)):
                     self._keep_range(*piece)
@@ -347,10 +356,14 @@ class AofReader:
                 self._write_pending()
 
     def _drop_transaction(self) -> None:
-        """Discards a transaction without EXEC, as a server would."""
-        if self._transaction_ranges is not None:
+        """Discards a transaction without EXEC, but not what a later process has appended to it."""
+        ranges, restart = self._transaction_ranges, self._restart
+        self._transaction_ranges = self._restart = None
+        if ranges is not None:
             self.summary.transactions_cut += 1
-            self._transaction_ranges = None
+            for begin, end in ranges:
+                if restart is not None and end > restart:
+                    self._keep_range(max(begin, restart), end)
 
     def _record_damage(self, begin: int, end: int) -> None:
         self.summary.problem = self.summary.problem or tr("damaged at byte {offset}", offset=begin)
@@ -378,9 +391,12 @@ def _databases_needed(name: str, words: list[bytes]) -> int:
 
 def _next_command(content: Content, after: int) -> int | None:
     """Returns the offset of the next complete, known command after the damage."""
-    at = after + 1
-    while at < min(content.size, after + _MAX_SEARCH_BYTES):
+    at, limit = after, after + _MAX_SEARCH_BYTES
+    while at < min(content.size, limit):
         piece = content.read(at, CHUNK)
+        if piece == bytes(CHUNK) and limit < after + _MAX_HOLE_BYTES:
+            at, limit = at + CHUNK - 1, limit + CHUNK
+            continue
         for match in _COMMAND_START.finditer(piece):
             if _is_command(content, begin := at + match.start(1)):
                 return begin
@@ -391,11 +407,11 @@ def _next_command(content: Content, after: int) -> int | None:
 
 
 def _is_command(content: Content, begin: int) -> bool:
-    """Whether a known command starts at this offset, and is followed by another command or by the end of the file."""
+    """Whether a known command starts at this offset, and is followed by another command, a hole or the end of the file."""
     first = next(commands(content, begin, ParseState()), None)
     if first is None:
         return False
     _, end, words = first
     name = text_of(words[0][:32]).lower()
     known = name in _WRITE_COMMANDS or name in ("select", "multi", "exec")
-    return known and (end == content.size or content.read(end, 1) in (b"*", b"#"))
+    return known and (end == content.size or content.read(end, 1) in (b"*", b"#", b"\0"))

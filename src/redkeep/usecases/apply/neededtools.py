@@ -86,7 +86,7 @@ def _purposes(deployment: Session, state: State, name: str) -> list[str]:
         and (state.tls.on or state.tls.goal)
         and engine.flavor == "valkey"
         and engine.version.major >= 9,
-        "application.deny": spec.application.deny and spec.aof,
+        "the append-only file": spec.aof,
         "data_dir": spec.data_dir_of(name),
         "taking over servers": state.request.takes_over,
         "the kernel's settings": deployment.systemd and facts.systemd,

@@ -32,7 +32,7 @@ async def download_all(
     progress = ProgressMeter(tr("downloading"), sum(snapshot.bytes for snapshot in folders), emit)
     await asyncio.gather(
         *(
-            download_snapshot(script_for(each), chosen, each, folder, progress)
+            download_snapshot(script_for(each), chosen, each, folder, progress, emit)
             for each, folder in folders.items()
         )
     )

@@ -1,0 +1,153 @@
+"""A failed write or a torn transaction costs no later write: not at a restart, and not in the backups."""
+
+import os
+import resource
+import subprocess
+
+import pytest
+import redis
+
+from redkeep.hostscripts import script
+from tests.live.backup.test_aof_off import is_offered, settled_second
+from tests.live.backup.test_backup import run_backup_script
+from tests.live.backup.test_forks import balance_at
+from tests.live.backup.test_restore_files import deployed
+from tests.live.everykind.engines import DEBIAN, REDIS, REDIS_6_2, VALKEY, upload_writes
+from tests.live.gatelab import APP_PASSWORD, Installed, Lab, start_replication
+from tests.live.servers import until
+from tests.live.test_keep import command_file, keep, records, stop
+
+pytestmark = [pytest.mark.safety, pytest.mark.live]
+
+
+@pytest.fixture(params=[VALKEY, DEBIAN], ids=str)
+def node(request, tmp_path):
+    lab, binary = Lab(tmp_path), request.param.binary
+    try:
+        (node,) = start_replication(lab, Installed(binary.engine, binary.path, None), "aof", 0)
+        yield node
+    finally:
+        lab.close()
+
+
+@pytest.fixture
+def client(node):
+    with redis.Redis(port=node.port, password=APP_PASSWORD) as client:
+        yield client
+
+
+def rewrite(client):
+    client.bgrewriteaof()
+    until(lambda: not client.info()["aof_rewrite_in_progress"])
+
+
+def fail_a_write(client, data):
+    """A limit on the size of files makes a write short, as a full disk does, and also stops the log."""
+    pid, (file,) = client.info()["process_id"], data.glob("appendonlydir/*.incr.aof")
+    until(lambda: not client.info()["aof_buffer_length"])
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (file.stat().st_size + 50, resource.RLIM_INFINITY))
+    client.set("short", "x" * 200)
+    until(lambda: client.info()["aof_last_write_status"] == "err")
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+    until(lambda: client.info()["aof_last_write_status"] == "ok")
+    assert bytes(50) in file.read_bytes()
+    return file
+
+
+@pytest.fixture(autouse=True)
+def servers_outlive_the_limit(tmp_path_factory, monkeypatch):
+    """Bash starts every server, which inherits that the limit's signal is ignored."""
+    folder = tmp_path_factory.mktemp("bin")
+    (folder / "bash").write_text('#!/bin/sh\ntrap "" XFSZ\nexec /bin/bash "$@"\n')
+    (folder / "bash").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+
+
+def write_keys(client, prefix):
+    for number in range(20):
+        client.set(f"{prefix}{number}", number)
+    until(lambda: not client.info()["aof_buffer_length"])
+
+
+def test_a_failure_between_two_looks_gets_one_rewrite_without_a_line_in_the_log(node, client):
+    rewrite(client)
+    client.config_set("loglevel", "warning")
+    keep(node)
+    file = fail_a_write(client, node.data)
+    (node.data / "server.log").write_text("")
+    keep(node)
+    until(lambda: not file.exists(), seconds=6)
+    keep(node)
+    assert client.info()["aof_rewrites"] == 2
+
+
+@pytest.mark.parametrize(
+    ("node", "by"), [(VALKEY, "gate"), (DEBIAN, "gate"), (VALKEY, "salvage")], indirect=["node"], ids=str
+)
+def test_the_writes_behind_holes_survive_a_crash(node, client, by):
+    rewrite(client)
+    for prefix in ("file", "after"):  # the checker of Redis 7.0 takes a line "file..." for a manifest
+        fail_a_write(client, node.data)
+        write_keys(client, prefix)
+    node.kill()
+    if by == "salvage":
+        words = ["cut", node.data, node.installed.server, "yes", "Bad file format"]
+        subprocess.run(["bash", "-c", script("salvage"), "salvage", *words], check=True)
+    node.start()
+    node.wait_up(30)
+    assert len(client.keys("after*")) == 20
+    assert len(client.keys("file*")) == 18, (
+        "the second failure has cut off as many bytes as the first hole has"
+    )
+    assert any(
+        r["reason"] == "damaged" and b"\0*3\r\n" in r["data"].replace(b"*2", b"*3") for r in records(node)
+    )
+
+
+@pytest.mark.parametrize("node", [VALKEY, DEBIAN, REDIS, REDIS_6_2], indirect=True, ids=str)
+@pytest.mark.parametrize("first_start", ["start", "start_without_gate"])
+def test_a_torn_transaction_costs_no_later_write(node, client, first_start):
+    rewrite(client)
+    client.set("before", 1)
+    client.pipeline().set("half", 1).set("other half", "x" * 5000).execute()
+    until(lambda: not client.info()["aof_buffer_length"])
+    node.kill()
+    os.truncate(command_file(node), 4096)
+    getattr(node, first_start)()
+    node.wait_up()
+    write_keys(client, "after")
+    stop(node) if first_start == "start" else node.kill()
+    node.start_and_wait()
+    assert (client.dbsize(), client.get("half")) == (21, None)
+    assert any(b"half" in file.read_bytes() for file in node.data.glob("kept/**/*.aof"))
+
+
+def test_status_and_backups_after_a_failed_write(tmp_path):
+    with deployed(tmp_path, VALKEY, "standalone", 1, "persistence: rdb+aof\n") as site:
+        server = site.admin(site.port)
+        data = tmp_path / server.config_get("dir")["dir"]
+        rewrite(server)
+        upload_writes(site)
+        assert not run_backup_script(site, "due").returncode
+        server.set("balance", 1)
+        before = settled_second()
+        server.set("balance", 2)
+        server.config_set("rdb-key-save-delay", 100_000_000)  # the host's rewrite takes its time
+        file = fail_a_write(server, data)
+        damaged = settled_second()
+        status = site.run("status", "--json").json
+        assert status["state"] != "ok"
+        assert "a write to its append-only file has failed" in str(status["problems"])
+        assert run_backup_script(site, "writes").returncode
+        assert not is_offered(site, damaged)
+
+        server.config_set("rdb-key-save-delay", 0)
+        subprocess.run(["pkill", "-USR1", "-P", str(server.info()["process_id"])], check=True)
+        until(lambda: not server.info()["aof_rewrite_in_progress"])
+        upload_writes(site)
+        assert not file.exists()
+        server.set("balance", 3)
+        after = settled_second()
+        upload_writes(site)
+        assert site.run("status", "--json").json["problems"] == []
+        assert (balance_at(site, before), balance_at(site, after)) == (b"1", b"3")
