@@ -6,16 +6,19 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 19 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  unit:
+  test:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
@@ -24,23 +27,49 @@ jobs:
         python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: ${{ matrix.python }}
-      - run: make unit
-
-  # Without root, the tests that need whole hosts are skipped. They need root on Debian: tests/lab/README.md.
-  test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests/releases takes the earlier releases from git
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
-      - run: make test NEWEST_PYTHON= # the job "unit" covers the newest Python
+          python-version: ${{ matrix.python }}
+      - run: make test
+
+  # Whole hosts need root on Debian: tests/lab/README.md.
+  test-hosts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init --volume /root/.cache
+    env:
+      REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab # a volume, because the hosts' disks are overlays
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - run: git config --system --add safe.directory "$PWD"
+      - run: make test-hosts
+
+  test-all:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: python:3.14-bookworm
+      options: --privileged --init --volume /root/.cache
+    env:
+      REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - run: git config --system --add safe.directory "$PWD"
+      - run: sh tests/install-packages.sh python3-venv default-jdk-headless maven golang npm
+      - run: make test-all PART=${{ matrix.part }}/12 PYTHON=/usr/bin/python3 NEWEST_PYTHON=/usr/local/bin/python3
 
   build:
     runs-on: ubuntu-24.04
