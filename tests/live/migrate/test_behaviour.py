@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from redis import ResponseError
 
-from tests.live.migrate.test_guards import OLD, fill, long, old_binary
+from tests.live.migrate.test_guards import OLD, fill, old_binary
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import available, running
 from tests.live.site import Site
@@ -70,7 +70,6 @@ def test_settings_are_listed_and_written_on_request(tmp_path: Path) -> None:
         site.destroy()
 
 
-@long
 def test_terminal_offers_to_write_the_lines(empty: Site, tmp_path: Path) -> None:
     typed, (ours, theirs) = empty.run.file.read_text(), pty.openpty()
     try:
@@ -89,7 +88,6 @@ def test_terminal_offers_to_write_the_lines(empty: Site, tmp_path: Path) -> None
         os.close(theirs)
 
 
-@long
 @pytest.mark.parametrize(
     "version", ["redis-4.0", "redis-5.0", "redis-6.2", "default", "redis-8.8", "valkey-9.1"]
 )

@@ -11,7 +11,7 @@ import pytest
 from redis import ResponseError
 
 from tests.live.migrate.managed import Service, proxy
-from tests.live.migrate.test_guards import NO_PSYNC, OLD, attempt, fill, long, make_cluster
+from tests.live.migrate.test_guards import NO_PSYNC, OLD, attempt, fill, make_cluster
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import available, running, until
 from tests.live.site import Site
@@ -44,7 +44,6 @@ def test_roles_do_not_change_if_the_next_primary_would_evict(empty: Site, tmp_pa
         assert old.client().exists("later", *MEGABYTES_6) == 601
 
 
-@long
 @pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
 def test_full_old_server_is_migrated_and_fenced(empty: Site, config: str, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_DELAY + config) as old:
@@ -58,7 +57,7 @@ def test_full_old_server_is_migrated_and_fenced(empty: Site, config: str, tmp_pa
     assert empty.admin(empty.port).dbsize() == 600
 
 
-@pytest.mark.parametrize("config", ["", pytest.param(NO_PSYNC, marks=long)], ids=["replicated", "copied"])
+@pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
 def test_no_cut_over_from_a_server_that_has_become_a_replica(
     empty: Site, config: str, tmp_path: Path
 ) -> None:
@@ -75,7 +74,6 @@ def test_no_cut_over_from_a_server_that_has_become_a_replica(
         migrate(empty, "--cancel", "--accept-loss")
 
 
-@long
 def test_later_steps_take_a_new_password_only_if_the_stored_one_fails(empty: Site, tmp_path: Path) -> None:
     steps = ("--yes", "--applications-ready")
     with running(OLD, tmp_path, f"{NO_DELAY}requirepass one\n") as old:
@@ -91,7 +89,6 @@ def test_later_steps_take_a_new_password_only_if_the_stored_one_fails(empty: Sit
         assert finished.ok().json["blocked"] == "all"
 
 
-@long
 @pytest.mark.parametrize("used_before", [True, False])
 def test_renamed_write_commands_lead_to_copying(empty: Site, used_before: bool, tmp_path: Path) -> None:
     with running(OLD, tmp_path, f"{NO_DELAY}rename-command INCR myincr\n") as old:
@@ -109,7 +106,6 @@ def test_renamed_write_commands_lead_to_copying(empty: Site, used_before: bool, 
     assert empty.admin(empty.port).get("{k}1") == "2"
 
 
-@long
 @pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
 def test_copy_of_a_stopped_server_can_be_discarded(empty: Site, config: str, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_DELAY + config) as old:
@@ -121,7 +117,6 @@ def test_copy_of_a_stopped_server_can_be_discarded(empty: Site, config: str, tmp
     assert (new.dbsize(), new.set("k", 1)) == (0, True)
 
 
-@long
 def test_keeping_a_copy_says_that_later_writes_are_missing(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_PSYNC) as old:
         fill(old)
@@ -130,7 +125,6 @@ def test_keeping_a_copy_says_that_later_writes_are_missing(empty: Site, tmp_path
     assert "lacks all writes since" in " ".join(finished.transcript.split())
 
 
-@long
 def test_deployment_is_not_taken_for_the_old_server_after_its_name_has_moved(
     empty: Site, tmp_path: Path
 ) -> None:
@@ -147,7 +141,6 @@ def test_deployment_is_not_taken_for_the_old_server_after_its_name_has_moved(
     assert empty.admin(empty.port).incr("k") == 2
 
 
-@long
 def test_former_primary_of_the_old_sentinels_is_named(empty: Site, tmp_path: Path) -> None:
     with ExitStack() as stack:
         first = stack.enter_context(running(OLD, tmp_path / "a", NO_DELAY))
@@ -166,7 +159,6 @@ def test_former_primary_of_the_old_sentinels_is_named(empty: Site, tmp_path: Pat
         assert member in " ".join(attempt(empty, "--finish").ok().transcript.split())
 
 
-@long
 def test_cluster_checks_are_right_when_they_are_repeated(tmp_path: Path) -> None:
     site = Site(tmp_path, "cluster", 3, engine=OLD)
     site.write("replicas: 0\n")
@@ -184,7 +176,6 @@ def test_cluster_checks_are_right_when_they_are_repeated(tmp_path: Path) -> None
         migrate(site, "--cancel")
 
 
-@long
 def test_half_moved_slot_of_the_old_cluster_is_named(empty: Site, tmp_path: Path) -> None:
     config = "cluster-enabled yes\n"
     with running(OLD, tmp_path / "a", config) as old, running(OLD, tmp_path / "b", config) as other:
@@ -201,7 +192,6 @@ def test_half_moved_slot_of_the_old_cluster_is_named(empty: Site, tmp_path: Path
         migrate(empty, "--cut-over")
 
 
-@long
 def test_back_names_a_database_that_the_old_server_lacks(empty: Site, tmp_path: Path) -> None:
     with running(available()[-1], tmp_path, f"{NO_DELAY}databases 2\n") as old:
         fill(old)
@@ -212,7 +202,6 @@ def test_back_names_a_database_that_the_old_server_lacks(empty: Site, tmp_path: 
         assert "--db" not in attempt(empty, "--back").error(4, "database 5", "late", "--finish")[2]
 
 
-@long
 def test_emptied_deployment_reports_no_loss_after_a_migration(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 1, engine=OLD)
     site.write()
@@ -232,7 +221,6 @@ def test_emptied_deployment_reports_no_loss_after_a_migration(tmp_path: Path) ->
         assert "loss of writes" not in site.run("status").ok().text
 
 
-@long
 def test_old_server_does_not_copy_the_deployment_that_follows_a_destroy(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 1, engine=OLD)
     site.write()
@@ -251,7 +239,6 @@ def test_old_server_does_not_copy_the_deployment_that_follows_a_destroy(tmp_path
         assert old.client().exists(*(f"{{k}}{i}" for i in range(200))) == 200
 
 
-@long
 def test_fence_is_recognized_while_snapshots_fail(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, f"{NO_PSYNC}save 3600 1\n") as old:
         client = fill(old)
@@ -265,7 +252,6 @@ def test_fence_is_recognized_while_snapshots_fail(empty: Site, tmp_path: Path) -
             old.client().set("order", 1)
 
 
-@long
 @pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
 def test_slow_answer_outlasts_the_timeout_for_idle_clients(empty: Site, config: str, tmp_path: Path) -> None:
     new = empty.admin(empty.port)
@@ -285,7 +271,6 @@ def test_slow_answer_outlasts_the_timeout_for_idle_clients(empty: Site, config: 
             empty.admin(empty.port).config_set("timeout", 0)
 
 
-@long
 def test_printed_commands_name_the_deployment_file(empty: Site, tmp_path: Path) -> None:
     empty.run.file.with_name("other.yaml").write_text(empty.run.file.read_text())
     file = ("--into", "other.yaml")

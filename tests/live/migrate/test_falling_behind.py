@@ -10,7 +10,7 @@ from redis import ResponseError
 
 from tests.live.migrate.managed import REPLICATION, SERVICES, Service, proxy
 from tests.live.migrate.test_following import assert_equal, calls, cut_over_after
-from tests.live.migrate.test_guards import OLD, fill, long
+from tests.live.migrate.test_guards import OLD, fill
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import running
 from tests.terminal import at_terminal
@@ -40,7 +40,7 @@ class FasterWriter:
                 self.write(2)
 
 
-@pytest.mark.parametrize("can_block", [True, pytest.param(False, marks=long)])
+@pytest.mark.parametrize("can_block", [True, False])
 def test_cut_over_stops_chasing_the_writes(empty, can_block, tmp_path):
     service = Service(dict.fromkeys(REPLICATION, "-ERR unknown command")) if can_block else SERVICES["aws"]
     with running(OLD, tmp_path) as old:
@@ -64,7 +64,6 @@ def test_cut_over_stops_chasing_the_writes(empty, can_block, tmp_path):
         assert text.count("write faster than Redkeep copies") == 1
 
 
-@long
 @pytest.mark.parametrize("name", ["aws", "tencent"])  # only the first reports its changes
 def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, name, tmp_path):
     with running(OLD, tmp_path) as old:
@@ -83,7 +82,6 @@ def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, name, tmp_
         assert_equal(old, empty)
 
 
-@long
 def test_slow_answers_are_not_taken_for_writes(empty, tmp_path):
     delays = []
 
@@ -100,7 +98,6 @@ def test_slow_answers_are_not_taken_for_writes(empty, tmp_path):
         assert_equal(old, empty)
 
 
-@long
 def test_writes_that_are_too_fast_from_the_start_are_chased_only_once(empty, tmp_path):
     service = Service(dict.fromkeys(REPLICATION, "-ERR unknown command"), passes_messages=True)
     with running(OLD, tmp_path) as old:
@@ -120,7 +117,6 @@ def test_writes_that_are_too_fast_from_the_start_are_chased_only_once(empty, tmp
         assert_equal(old, empty)
 
 
-@long
 def test_a_long_round_shows_its_progress(empty, tmp_path):
     def delay(words):
         if words[0].upper() == b"TYPE" and words[1].startswith(b"late:"):

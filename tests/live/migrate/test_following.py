@@ -15,7 +15,7 @@ import pytest
 
 from tests.everykind import Servers, differences, read
 from tests.live.migrate.managed import SERVICES, proxy
-from tests.live.migrate.test_guards import NO_PSYNC, OLD, attempt, fill, long, make_cluster, old_binary
+from tests.live.migrate.test_guards import NO_PSYNC, OLD, attempt, fill, make_cluster, old_binary
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import Server, running, until
 from tests.live.site import Site
@@ -56,9 +56,7 @@ def add_streams(client: Any) -> None:
     client.xreadgroup("workers", "ann", {"jobs": ">"}, count=2)
 
 
-@pytest.mark.parametrize(
-    "version", ["default", *(pytest.param(v, marks=long) for v in ("redis-6.2", "valkey-9.1"))]
-)
+@pytest.mark.parametrize("version", ["default", "redis-6.2", "valkey-9.1"])
 def test_last_copy_reads_only_what_has_changed(empty: Site, version: str, tmp_path: Path) -> None:
     with running(old_binary(version), tmp_path, NO_PSYNC) as old:
         client, before = fill(old, 1000), []
@@ -99,7 +97,7 @@ UNREPORTED: dict[str, Callable[[Any], object]] = {
 }
 
 
-@pytest.mark.parametrize("cause", [c if c == "SWAPDB" else pytest.param(c, marks=long) for c in UNREPORTED])
+@pytest.mark.parametrize("cause", UNREPORTED)
 def test_unreported_change_leads_to_a_full_comparison(empty: Site, cause: str, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_PSYNC) as old:
         add_streams(fill(old))
@@ -111,7 +109,6 @@ def test_unreported_change_leads_to_a_full_comparison(empty: Site, cause: str, t
         assert_equal(old, empty)
 
 
-@long
 @pytest.mark.parametrize("how", ["FLUSHALL", "DEL"])
 def test_copy_survives_a_loss_while_the_question_waits(empty: Site, how: str, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_PSYNC) as old:
@@ -124,7 +121,6 @@ def test_copy_survives_a_loss_while_the_question_waits(empty: Site, how: str, tm
         assert (empty.admin(empty.port).dbsize(), client.set("still", "writable")) == (200, True)
 
 
-@long
 def test_server_that_reports_no_changes_is_compared_in_the_pause(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, "user default on nopass ~* &* +@all -psync -subscribe\n") as old:
         with Writer(old.client):
@@ -136,7 +132,6 @@ def test_server_that_reports_no_changes_is_compared_in_the_pause(empty: Site, tm
         assert_equal(old, empty)
 
 
-@long
 def test_keys_that_expire_all_the_time_do_not_prolong_the_pause(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, "cluster-enabled yes\n") as old:
         make_cluster(old)
@@ -147,7 +142,6 @@ def test_keys_that_expire_all_the_time_do_not_prolong_the_pause(empty: Site, tmp
         assert empty.admin(empty.port).exists(*(f"{{k}}{i}" for i in range(30_000))) == 30_000
 
 
-@long
 def test_managed_service_is_followed_until_the_applications_stop(empty: Site, tmp_path: Path) -> None:
     service = replace(SERVICES["aws"], passes_messages=True)
     with running(OLD, tmp_path) as old, proxy(service, old.port) as port:
@@ -179,7 +173,7 @@ def job_file(site: Site, name: str) -> Path:
     return Path("/var/lib/redkeep", site.name, "jobs/migrate", name)
 
 
-@pytest.mark.parametrize("config", [NO_PSYNC, pytest.param("", marks=long)], ids=["copied", "replicated"])
+@pytest.mark.parametrize("config", [NO_PSYNC, ""], ids=["copied", "replicated"])
 def test_first_step_ends_without_its_operator(empty: Site, config: str, tmp_path: Path) -> None:
     (tmp_path / "second").mkdir()
     shutil.copy(empty.run.file, tmp_path / "second")
@@ -202,7 +196,6 @@ def test_first_step_ends_without_its_operator(empty: Site, config: str, tmp_path
     assert not job_file(empty, "").exists()
 
 
-@long
 def test_running_first_step_is_followed_or_cancelled(empty: Site, tmp_path: Path) -> None:
     new, pid_file = empty.admin(empty.port), job_file(empty, "pid")
     with running(OLD, tmp_path, NO_PSYNC) as old:
@@ -229,7 +222,6 @@ def test_running_first_step_is_followed_or_cancelled(empty: Site, tmp_path: Path
             assert new.dbsize() == (MANY if step == source else 0)
 
 
-@long
 def test_job_of_a_cut_over_ends_with_its_operator(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_PSYNC) as old:
         client = fill(old, MANY)
@@ -243,7 +235,6 @@ def test_job_of_a_cut_over_ends_with_its_operator(empty: Site, tmp_path: Path) -
         assert empty.admin(empty.port).get("still") == "writable"
 
 
-@long
 def test_command_after_the_settings_keeps_its_options(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, "requirepass old-secret\nmaxmemory-policy allkeys-lru\n") as old:
         source = f"redis://127.0.0.1:{old.port}"
@@ -257,7 +248,6 @@ def test_command_after_the_settings_keeps_its_options(empty: Site, tmp_path: Pat
         assert "old-secret" not in text
 
 
-@long
 def test_status_does_not_count_a_job_without_a_result(empty: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path, NO_PSYNC) as old:
         fill(old, MANY)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.migrate.managed import SERVICES, proxy
-from tests.live.migrate.test_guards import OLD, attempt, fill, long, old_binary
+from tests.live.migrate.test_guards import OLD, attempt, fill, old_binary
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import running, until
 from tests.live.site import Site
@@ -22,10 +22,10 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
     ("version", "rules"),
     [
         ("default", "-psync -sync"),
-        pytest.param("default", "-@admin", marks=long),
-        pytest.param("default", "-replconf", marks=long),
-        pytest.param("redis-6.2", "-psync -sync", marks=long),
-        pytest.param("valkey-9.1", "-psync -sync", marks=long),
+        ("default", "-@admin"),
+        ("default", "-replconf"),
+        ("redis-6.2", "-psync -sync"),
+        ("valkey-9.1", "-psync -sync"),
     ],
 )
 def test_replication_that_acl_forbids_is_not_tried(
@@ -42,7 +42,6 @@ def test_replication_that_acl_forbids_is_not_tried(
         assert empty.admin(empty.port).dbsize() == client.dbsize()
 
 
-@long
 def test_small_replication_buffer_is_named_and_ends_the_attempts(empty: Site, tmp_path: Path) -> None:
     config = "client-output-buffer-limit replica 256kb 128kb 5\nrepl-diskless-sync-delay 0\nrdb-key-save-delay 5000\n"
     with running(OLD, tmp_path, config) as old, ThreadPoolExecutor() as threads:
@@ -75,9 +74,7 @@ def test_copy_option_makes_the_old_server_never_fork(empty: Site, tmp_path: Path
         assert client.info("stats")["total_forks"] == 0
 
 
-@pytest.mark.parametrize(
-    "name", ["alibaba", *(pytest.param(name, marks=long) for name in ("tencent", "huawei", "azure", "aws"))]
-)
+@pytest.mark.parametrize("name", ["alibaba", "tencent", "huawei", "azure", "aws"])
 def test_managed_service_loses_no_write_unnoticed(empty: Site, name: str, tmp_path: Path) -> None:
     with (
         running(OLD, tmp_path, "maxmemory-policy volatile-lru\n") as old,
