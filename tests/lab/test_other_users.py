@@ -6,6 +6,8 @@ import json
 import shlex
 from pathlib import Path
 
+import pytest
+
 from tests.live.test_other_users import LOCK_ATTACK, SYMLINK_ATTACK
 
 from .conftest import LabFactory
@@ -91,11 +93,16 @@ def test_the_cluster_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactor
     assert site.apply()["steps"] == []
 
 
-def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def site(lab_factory, tmp_path_factory):
+    site = Site.at(lab_factory(["a11", "a12", "a13", "a14"]), tmp_path_factory.mktemp("sentinel"))
+    site.write(f"mode: sentinel\n{BUNDLED}\naccept_risk: true\n", only=("a11", "a12", "a13"))
+    assert site.apply()["verified"]["ok"]
+    return site
+
+
+def test_host_cannot_change_the_ssh_address_of_another_host(site: Site) -> None:
     """Regression: a forged identity file listed another machine as a host to remove, and Redkeep logged in there."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
-    site.write("mode: sentinel\naccept_risk: true\n", only=("a11", "a12", "a13"))
-    site.apply()
     file = site.lab.root_of("a12") / "var/lib/redkeep/shop/identity"
     genuine = file.read_text()
     other = site.lab["a14"]
@@ -113,13 +120,8 @@ def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactor
     assert site.apply()["steps"] == []
 
 
-def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
+def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(site: Site) -> None:
     """Regression: Redkeep, replicas, Sentinels and hooks sent passwords to any listener on a stopped server's port."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    site.write(f"mode: sentinel\n{BUNDLED}\naccept_risk: true\n")
-    assert site.apply()["verified"]["ok"]
     replica = next(n["name"].partition(":")[0] for n in site.status()["nodes"] if n["role"] == "replica")
     units = f"{unit(6379)} {unit(26379, sentinel=True)}"
     start_as(site, "nosudo", "perl", "-e", LISTENER, "6379", "26379", host=replica)

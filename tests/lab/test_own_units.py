@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import pytest
 
 from tests.live.servers import until
 
-from .conftest import LabFactory
 from .site import Site, unit
 
 
-def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
+@pytest.fixture(scope="module")
+def site(lab_factory, tmp_path_factory):
+    """Each test applies its own file, and leaves a healthy deployment or none."""
+    site = Site.at(lab_factory(["a11"], layers=["redis"]), tmp_path_factory.mktemp("units"))
     site.lab.exec("a11", "systemctl disable -q --now redis-server")
+    return site
+
+
+def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(site: Site) -> None:
     site.write("mode: standalone\nclients: private")
     site.apply()
     service = unit(6379)
@@ -47,13 +50,9 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
     assert site.apply()["verified"]["ok"]
 
 
-def test_the_firewall_survives_nftables_service_and_apply_restores_it(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
-    site.lab.exec("a11", "systemctl disable -q --now redis-server")
+def test_the_firewall_survives_nftables_service_and_apply_restores_it(site: Site) -> None:
     site.write("mode: standalone\nclients: private\nallow_from: [198.51.100.0/24]")
-    site.apply()
+    site.apply("--applications-ready")
 
     def rules(before: str = "true") -> str:
         return site.lab.exec("a11", f"{before} && {{ nft list table inet redkeep_shop || true; }}").stdout
@@ -80,11 +79,7 @@ def test_the_firewall_survives_nftables_service_and_apply_restores_it(
     assert rules("systemctl restart nftables") == ""
 
 
-def test_apply_restores_stopped_timers_and_a_deleted_data_folder(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
-    site.lab.exec("a11", "systemctl disable -q --now redis-server")
+def test_apply_restores_stopped_timers_and_a_deleted_data_folder(site: Site) -> None:
     site.write("mode: standalone\nclients: private\nbackup: {to: /srv/backups, every: 1h}")
     health = site.apply()["health"]
     assert (health["state"], health["backups"]) == ("ok", "yes"), "the first backup is not due yet"
