@@ -20,8 +20,9 @@ from tests.lab.namespaces import call_in_network
 from tests.live.server_sources import cache_folder
 
 #: The first three call themselves 0.1.0. The third stores format 1 too, with further kinds of record. The fourth is
-#: 0.2.0, which also records the keys of the applied file.
-FORMAT_0, FORMAT_1, WITH_JOBS, WITH_KEYS = RELEASES = ("16b08461", "993a3e85", "eb3596b7", "db0c58af")
+#: 0.2.0, which also records the keys of the applied file. The fifth is 0.3.0, which added ``update``.
+RELEASES = ("16b08461", "993a3e85", "eb3596b7", "db0c58af", "43dee641")
+FORMAT_0, FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE = RELEASES
 
 
 def source_of(commit: str) -> Path:

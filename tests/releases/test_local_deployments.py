@@ -21,7 +21,7 @@ from tests.cli import Redkeep
 from tests.live.servers import Binary, downloaded
 from tests.live.site import Site, TlsSite
 
-from .released import FORMAT_0, RELEASES, WITH_JOBS, WITH_KEYS, Released, bundled_server_of_format_0, start
+from .released import FORMAT_0, FORMAT_1, RELEASES, Released, bundled_server_of_format_0, start
 
 pytestmark = pytest.mark.live
 
@@ -97,7 +97,7 @@ def test_released_deployment_is_operated(
     assert "apply: " in site.run("log").ok().stdout
     if commit == FORMAT_0:
         site.run("watch", "--once").error(4, "older Redkeep", "redkeep apply")
-    assert site.apply() or commit in (WITH_JOBS, WITH_KEYS)
+    assert site.apply() or commit not in (FORMAT_0, FORMAT_1)
     assert json.loads((base_of(site) / "unfinished.json").read_text())["applied_by"] == __version__
     assert site.run("plan", "--json").ok().json["steps"] == []
     replica = next(port for port, role in site.roles().items() if role == "slave")

@@ -38,13 +38,13 @@ from redkeep.state.unfinished import Unfinished
 from redkeep.watch import history
 from tests.cli import Redkeep
 
-from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS
+from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS, WITH_UPDATE
 
 pytestmark = pytest.mark.quick
 
 RECORDED = Path(__file__).parent / "recorded"
 each_release = pytest.mark.parametrize("commit", RELEASES)
-each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS, WITH_KEYS])
+each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE])
 
 
 def local_state_of(commit: str, folder: Path) -> LocalState:
@@ -232,6 +232,17 @@ async def test_records_that_0_2_0_added(tmp_path: Path) -> None:
     text = (RECORDED / WITH_KEYS / "identity-with-tls").read_text()
     identity = Identity.from_json(text, "")
     assert (json.loads(text)["version"], identity.tls_stage, identity.text()) == (2, "both", text.strip())
+
+
+async def test_applied_file_job_and_kept_copy_of_0_3_0(tmp_path: Path) -> None:
+    host, local_state = CopiedHost(WITH_UPDATE, tmp_path / "h1"), local_state_of(WITH_UPDATE, tmp_path)
+    unfinished = Unfinished({"h1": host}, LAYOUT, local_state)
+    await unfinished.read()
+    assert appliedfile.read(local_state) == unfinished.applied
+    job = await Job(host, Layout(str(host.folder), "shop"), "restore").look()
+    assert (job.running, job.error, Restored.from_record(job.result).keys) == (False, None, 1)
+    (copy,) = await read_kept(host, str(host.folder), "")
+    assert copy.reason == "former-primary"
 
 
 async def test_migration_under_way(tmp_path: Path) -> None:
