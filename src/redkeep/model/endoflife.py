@@ -1,7 +1,9 @@
 """End-of-life dates and known remote vulnerabilities of engine versions.
 
 Dates come from endoflife.date. Vulnerabilities come from the makers' release notes and from CVE records; the table has
-those that corrupt memory or run code. Anything not listed here is not checked. ``engineverdict.py`` applies the tables.
+those that corrupt memory or run code. For the bundled series, it also has those that lose data or bypass rights, unless
+Redkeep guards against them: docs/engines.md lists the guards, and the releases whose notes were read. Anything not listed
+here is not checked. ``engineverdict.py`` applies the tables.
 """
 
 from __future__ import annotations
@@ -46,11 +48,13 @@ _END_OF_LIFE: dict[Flavor, dict[ReleaseLine, date]] = {
 
 
 class Vulnerability(Value):
-    """A vulnerability that can be exploited over the network.
+    """A flaw that clients can exploit, or that loses data.
 
     ``fixed`` has the patch release with the fix, for each release line. Lines newer than all of these, or older than
     ``since``, are not affected. Other unlisted lines have no fix. ``tls`` and ``cluster`` are true if only servers
     with a TLS port, or in a Cluster, are affected. ``pre_auth`` is true if an attacker needs no password.
+    A ``minor`` flaw is reported, but does not count in the choice of an engine: such flaws are listed only for some
+    series, which would make the others look safer.
     """
 
     id: str
@@ -60,6 +64,7 @@ class Vulnerability(Value):
     pre_auth: bool = False
     cluster: bool = False
     since: ReleaseLine = (0, 0)
+    minor: bool = False
 
     def fixed_in(self, engine: Engine) -> str | None:
         """Returns the release with the fix, ``""`` if the engine's line has none, or ``None`` if it is not affected."""
@@ -83,6 +88,14 @@ _MAY_2026: dict[Flavor, dict[ReleaseLine, int]] = {
 }
 _VALKEY_JULY_2026 = {(7, 2): 14, (8, 0): 10, (8, 1): 9, (9, 0): 5, (9, 1): 1}
 _VALKEY_DECEMBER_2026 = {(9, 0): 9, (9, 1): 5, (9, 2): 2}
+
+
+def _minor(
+    name: str, what: str, flavor: Flavor, fixed: dict[ReleaseLine, int], *, cluster: bool = False
+) -> Vulnerability:
+    """A flaw that is listed only from the oldest to the newest of these release lines."""
+    return Vulnerability(name, what, {flavor: fixed}, cluster=cluster, since=min(fixed), minor=True)
+
 
 VULNERABILITIES = (
     # Advisory and releases of October 2025; Redis 8.4 and Valkey 9.0 came after it.
@@ -173,8 +186,8 @@ VULNERABILITIES = (
     Vulnerability(
         "Redis-2026-08-17",
         tr("a crafted RDB file can run code on the host"),
-        {"redis": {(8, 2): 9, (8, 4): 6, (8, 6): 6, (8, 8): 2, (8, 10): 1}},
-        since=(8, 2),
+        {"redis": {(7, 4): 11, (8, 2): 9, (8, 4): 6, (8, 6): 6, (8, 8): 2, (8, 10): 1}},
+        since=(7, 4),
     ),
     Vulnerability(
         "Redis-2026-10-26",
@@ -182,6 +195,35 @@ VULNERABILITIES = (
         {"redis": {(7, 2): 17, (7, 4): 12, (8, 2): 11, (8, 4): 8, (8, 6): 8, (8, 8): 4, (8, 10): 3}},
         cluster=True,
         since=(7, 2),
+    ),
+    # Debian's changelog of Valkey 9.1.2-1 gives only their numbers.
+    *(
+        _minor(name, tr("it lacks further security fixes"), "valkey", {(9, 1): 2})
+        for name in ("CVE-2026-82631", "CVE-2026-82677", "CVE-2026-85522", "CVE-2026-86227")
+    ),
+    # Lost data and rights. A flaw without a CVE number is named after the pull request or the day of its fix.
+    _minor(
+        "Valkey-4346",
+        tr("on some hosts its clock stops, and with it background work and expiry"),
+        "valkey",
+        {(9, 1): 2},
+    ),
+    _minor("Valkey-4381", tr("a stream can lose entries"), "valkey", {(9, 1): 2}),
+    _minor("Redis-10068", tr("a stream can lose entries"), "redis", {(6, 2): 7}),
+    _minor(
+        "Redis-10160", tr("scripts can write although too few replicas are connected"), "redis", {(6, 2): 7}
+    ),
+    _minor("CVE-2022-24735", tr("a script can run with the rights of another user"), "redis", {(6, 2): 7}),
+    _minor("Redis-11992", tr("a subscriber can keep channels that its user has lost"), "redis", {(6, 2): 12}),
+    _minor(
+        "Redis-12344", tr("a failover can undo the move of a hash slot"), "redis", {(7, 0): 13}, cluster=True
+    ),
+    _minor("Redis-14963", tr("the consumers of a stream can differ on a replica"), "redis", {(8, 6): 4}),
+    _minor(
+        "Redis-2026-02-23",
+        tr("a client can forge the replies that a connection reads"),
+        "redis",
+        {(7, 2): 13, (7, 4): 8, (8, 0): 6, (8, 2): 5, (8, 4): 2, (8, 6): 1},
     ),
 )
 

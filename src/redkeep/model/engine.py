@@ -55,6 +55,12 @@ class Capability(Enum):
     ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules can forbid one subcommand (-config|set)"
     ACL_SELECTORS = (7, 0), (7, 2), "ACL rules can contain selectors"
     ACL_DATABASES = None, (9, 1), "ACL rules can name databases (db=1)"
+    # Valkey pull requests 3801 and 4155.
+    ACL_BOTH_DATABASES = (
+        None,
+        (9, 1, 2),
+        "COPY and MOVE check the rights to their source and destination database",
+    )
     BOTH_PORTS = (7, 2), (7, 2), "a Cluster node knows the clear port and the TLS port of each node"
     CLIENT_SETINFO = (7, 2), (7, 2), "CLIENT SETINFO"
     ATOMIC_MIGRATION_SOURCE = None, (9, 0), "CLUSTER MIGRATESLOTS on the source"

@@ -119,6 +119,14 @@ def _describe(account: Account, engine: Engine) -> str:
         parts.append(tr("Denied: {commands}.", commands=_spelled(account.deny)))
     if account.allow:
         parts.append(tr("Also allowed: {commands}.", commands=_spelled(account.allow)))
+    if unsafe := account.unsafe_on(engine):
+        parts.append(
+            tr(
+                "Denied because {engine} checks them wrongly: {commands}.",
+                engine=engine.name,
+                commands=_spelled(unsafe),
+            )
+        )
     if account.is_confined:
         showing = [c for c in _SHOW_NAMES if c in commands and (account.keys != EVERYTHING or "|" in c)]
         hears = "subscribe" in commands and any(p[0] in "*?[_" for p in account.channel_patterns)

@@ -43,7 +43,8 @@ class Option(Value):
     @property
     def danger(self) -> tuple[int, bool, int]:
         """A key that sorts the safest option first."""
-        return sum(f.pre_auth for f in self.flaws), any(v.ended for v in self.verdicts), len(self.flaws)
+        grave = [flaw for flaw in self.flaws if not flaw.minor]
+        return sum(flaw.pre_auth for flaw in grave), any(v.ended for v in self.verdicts), len(grave)
 
     @property
     def doubts(self) -> tuple[str, ...]:

@@ -206,7 +206,8 @@ def _refused_accounts(checkup: Checkup, accounts: Mapping[str, Account]) -> Iter
         )
         # The report folds many findings with one reason, which would hide all accounts but the first.
         why = tr("The application with the account {name} got an error (NOPERM).", name=name)
-        fix = _account_fix(name, accounts[name], reason, words)
+        unsafe = {word for _, view in checkup.servers for word in accounts[name].unsafe_on(view.engine)}
+        fix = _account_fix(name, accounts[name], reason, words, unsafe)
         yield FindingDraft(
             tr("account {name}", name=name), evidence, fix, why, _severity(checkup, denials), past=True
         )
@@ -229,7 +230,7 @@ def _is_still_refused(denial: AclLogEntry, account: Account, user: AclUser | Non
 _LIBRARY_NAMES = {"redisson_": "redisson", "rq:": "rq", "spring:session": "spring-boot"}
 
 
-def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> Fix:
+def _account_fix(name: str, account: Account, reason: str, words: list[str], unsafe: set[str]) -> Fix:
     if reason == "database":
         return tr(
             "let the application select database {database}: {client}",
@@ -258,7 +259,7 @@ def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> 
             key=key,
             apply=Run("apply"),
         )
-    never = frozenset().union(*map(commands_in, account.never_allowed))
+    never = frozenset().union(*map(commands_in, [*account.never_allowed, *unsafe]))
     possible = [word for word in words if not alternative_to(word) and not commands_in(word) & never]
     if (
         not possible
@@ -272,6 +273,10 @@ def _account_fix(name: str, account: Account, reason: str, words: list[str]) -> 
         )
     if not possible and (alternatives := [alternative_to(word) for word in words if alternative_to(word)]):
         return [recognized(text.replace("this", "the deployment")) for text in dict.fromkeys(alternatives)]
+    if not possible and unsafe & {"copy", "move", "sort_ro"} & {*words}:
+        return tr(
+            "on this version, the command would reach other applications' keys. Install a fixed release:"
+        ), Run("update")
     if not possible:
         return tr("change the application: this account cannot be allowed that (docs/accounts.md)")
     denied = [word for word in possible if word in account.deny]

@@ -18,7 +18,7 @@ from redkeep.model.deploymentfile.application import DEFAULT_RULES, DEFAULT_RULE
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import SecretSource
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine import Capability, Engine, Version
 
 EVERYTHING = ("*",)
 #: Redkeep's own users. So are all whose name starts with ``redkeep``.
@@ -33,6 +33,14 @@ _UNCONFINED = (
 )
 #: Given STORE twice, the servers check the first key and write the second (seen in Redis 7.0 and Valkey 9.1).
 _MISCHECKED = ("georadius", "georadiusbymember")
+#: Command -> its options. If an argument is named like an option, servers check an option's name in place of the real key
+#: (Redis pull request 15478; seen in Valkey 9.1 too). That passes only if a pattern of the account matches such a name.
+_OPTIONS_AS_KEYS = {
+    "sort": "by get limit store asc desc alpha",
+    "xreadgroup": "streams group count block noack claim maxcount maxsize",
+}
+#: Series of Redis -> its first patch release without that flaw.
+_OPTIONS_FIXED = {(7, 2): 16, (7, 4): 11, (8, 2): 9, (8, 4): 6, (8, 6): 6, (8, 8): 2}
 #: Commands that name no key, and disturb the scripts of other applications.
 _DISTURBING = ("script|flush", "script|kill", "function|kill")
 #: What client libraries send by themselves, also to find the nodes of a Cluster. Denying a category leaves these.
@@ -129,6 +137,30 @@ class Account(Application):
             words.remove("flushdb")  # the server checks the database
         return ["@write", *words] if self.read_only else words
 
+    def unsafe_on(self, engine: Engine) -> list[str]:
+        """The commands with which this version would let the account out. They stay denied even if ``allow`` has them."""
+        words = []
+        if self.database is not None and not engine.supports(Capability.ACL_BOTH_DATABASES):
+            words += ["copy", "move"]
+        if self.keys == EVERYTHING:
+            return words
+        if not engine.supports(Capability.ACL_SUBCOMMANDS):
+            return [*words, "sort"]  # up to 6.2, BY and GET read any key
+        if engine.flavor == "redis":
+            if engine.version < Version(7, 0, 13) or engine.version == Version(7, 2, 0):
+                words.append("sort_ro")  # CVE-2023-41053
+            if engine.series in _OPTIONS_FIXED and engine.version.patch >= _OPTIONS_FIXED[engine.series]:
+                return words
+        # Options have any case. A class in brackets counts as matching anything.
+        wider = [
+            re.sub(r"\[(.*\]|.*)", "*", p.replace("\\]", "?").replace("\\", "")).lower() for p in self.keys
+        ]
+        return words + [
+            command
+            for command, options in _OPTIONS_AS_KEYS.items()
+            if any(fnmatchcase(option, pattern) for option in options.split() for pattern in wider)
+        ]
+
     def _problems(self) -> Iterable[Problem]:
         yield from self._allow_problems()
         never = frozenset().union(*map(commands_in, self.never_allowed))
@@ -152,11 +184,11 @@ class Account(Application):
         rules = [*DEFAULT_RULES.split(), *(f"-{word}" for word in denied), *categories]
         rules += [f"+{word}" for word in FOR_LIBRARIES.split() if categories]
         rules += self._extra_rules()[len(categories) :]
+        rules += [f"-{word}" for word in self.unsafe_on(engine)]
         rules = [rule for rule in rules if commands_in(rule[1:], engine)]
         if engine.supports(Capability.ACL_SUBCOMMANDS):
             return tuple(rules)
-        # Up to 6.2, SORT with BY or GET reads any key. STRALGO exists only in these versions.
-        rules += ["-sort"] if self.is_confined else []
+        # STRALGO exists only up to 6.2.
         return (
             *_rules_before_7(allowed_commands(rules, engine), engine),
             *(["-stralgo"] if self.deny else []),

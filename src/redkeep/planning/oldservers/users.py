@@ -153,7 +153,7 @@ def _command_lists(
     known -= set(FOR_LIBRARIES.split())
     had &= known
     usual = allowed_commands(plain.rules(new), new) & known
-    never = frozenset().union(*map(commands_in, plain.never_allowed))
+    never = frozenset().union(*map(commands_in, [*plain.never_allowed, *plain.unsafe_on(new)]))
     possible = frozenset(c for c in command_categories() if not alternative_to(c)) - never
     extra = frozenset() if had_all else (had - usual) & possible
     wanted = (had & usual) | extra
