@@ -38,7 +38,7 @@ ALSO_IN_STATUS = {
 NOT_IN_STATUS = {
     "it is over": "oom-killed server-crashed server-restarted failover-happened data-flushed writes-may-be-missing",
     "only a search of keys, files or logs shows it": "evicting-jobs replay-incomplete signs-of-intrusion big-key "
-    "keys-without-expiry queue-growing",
+    "keys-without-expiry queue-growing data-not-loaded",
     "only a connection from the applications' network shows it": "announce-unroutable public-exposure bus-exposed",
     "only two readings of counters show it": "requests-refused application-errors evicting-early mass-expiry "
     "connection-churn hot-key hot-shard busy-polling server-busy large-values wasted-commands misdirected-clients",

@@ -83,7 +83,7 @@ def test_loop_in_rc_local_still_starts_the_rest_and_a_password_keeps_its_quotes(
     assert old.read("a11", "/data/6379.conf") == original
 
     said = " ".join(run(*APPLY, env=env).ok().transcript.split())
-    assert "the old data stays in /data/6379.rdb." in said
+    assert "leaves its last data in /data/6379.rdb." in said
     assert old.read("a11", "/data/6379.conf").startswith(original)
     assert old.read("a11", "/var/lib/redkeep/main/6379/before-takeover.conf") == original
     assert "true" not in old.read("a11", "/etc/rc.local")

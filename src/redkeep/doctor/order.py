@@ -8,6 +8,7 @@ from redkeep.model.finding import Finding, by_key
 
 #: Rules whose errors already affect applications or lose data, the worst first. They are listed before all others.
 URGENT = (
+    "data-not-loaded",  # the fixes of other rules can overwrite the file
     "signs-of-intrusion",
     "data-folder-missing",
     "shared-data-files",
@@ -46,6 +47,7 @@ URGENT = (
 #: Rules whose warnings applications notice, or soon will. They follow the urgent errors, and precede all advice on the
 #: set-up. A rule that names a cause comes before the rules that would report its effects.
 TROUBLE = (
+    "data-not-loaded",
     "server-refuses",
     "oom-killed",
     "server-crashed",

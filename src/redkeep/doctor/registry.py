@@ -27,6 +27,7 @@ Need = Literal[
     "process",
     "restart",
     "file",
+    "folder",
 ]
 
 

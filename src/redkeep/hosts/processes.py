@@ -14,8 +14,9 @@ from dataclasses import field
 from redkeep import hostscripts
 from redkeep.hosts.base import Host
 from redkeep.hosts.configfiles import ConfigFiles, read_settings
+from redkeep.hosts.datafiles import parse_folder
 from redkeep.hosts.shell import sections, split_at_marks, systemd_units
-from redkeep.model.process import Disk, Package, ProcessFacts
+from redkeep.model.process import DataFolder, Disk, Package, ProcessFacts
 from redkeep.model.values import Value
 
 
@@ -29,6 +30,8 @@ class ServerProcess(Value):
     executable: str = ""
     #: the server's ``dir`` setting
     folder: str = ""
+    #: the server's ``dbfilename``; if it is given, the data files in its folder are listed
+    snapshot: str = ""
 
 
 #: Only programs in these folders are looked up in the package database.
@@ -62,6 +65,8 @@ def script(servers: Sequence[ServerProcess]) -> str:
             f"{s.pid}:{file}" for s in servers for file in _unique((s.config_file, *s.extra_files))
         ],
         READ_CONFIG_FILES=hostscripts.script("facts/configfiles"),
+        SNAPSHOTS=[f"{s.pid}:{s.folder}/{s.snapshot}" for s in servers if s.snapshot],
+        LIST_DATA_FILES=hostscripts.script("facts/datafiles"),
         FOLDERS=_unique(s.folder for s in servers),
         EXECUTABLES=_unique(s.executable for s in servers if s.executable.startswith(_SYSTEM_FOLDERS)),
     )
@@ -80,6 +85,7 @@ def parse(output: str, servers: Sequence[ServerProcess]) -> dict[int, ProcessFac
         files=ConfigFiles.parse(parts["readable"], parts["files"], parts["changed"]),
         inodes={path: inode for inode, _, path in (line.partition(" ") for line in parts["folders"])},
         disks=_disks(parts["disks"]),
+        data_files=parts["datafiles"],
         packages=parse_packages(parts["packages"]),
         replaced=frozenset(parts["replaced"]),
         oom_kill_ages=_oom_kill_ages(parts["killed"]),
@@ -97,6 +103,7 @@ class _HostState(Value):
     #: the path of a folder -> its ``device:inode``
     inodes: Mapping[str, str]
     disks: Mapping[str, Disk]
+    data_files: Sequence[str] = field(repr=False)
     packages: Mapping[str, Package]
     oom_kill_ages: Mapping[str, float]
     #: the links ``/proc/PID/exe`` that lead to a deleted file
@@ -146,6 +153,7 @@ def _facts(server: ServerProcess, host: _HostState) -> ProcessFacts | None:
         starts_at_boot=unit_file_state in _ENABLED_STATES if unit_file_state else None,
         gate=_gate_command(unit, supervisor, parent),
         disk=host.disks.get(server.folder),
+        data_folder=parse_folder(host.data_files, server.pid) if server.snapshot else DataFolder(),
         package=host.packages.get(server.executable),
         is_replaced=f"/proc/{server.pid}/exe" in host.replaced,
         oom_killed=kill_ages[0] if kill_ages else None,

@@ -184,6 +184,8 @@ class HostView(Value):
     here: bool = False
     #: the SSH login with which the host was inspected, if the user gave one for this check
     login: str = ""
+    #: its ``ssh`` in the file of servers that Redkeep does not operate; ``login`` is then its name in that file
+    ssh: str = ""
 
     @property
     def live_facts(self) -> HostFacts | None:

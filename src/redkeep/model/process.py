@@ -63,6 +63,33 @@ class Starters(Value):
     bound_by: tuple[str, ...] = ()
 
 
+class DataFile(Value):
+    """A snapshot, or a part of an append-only file. Times are Unix times on the host."""
+
+    #: relative to the server's folder
+    name: str
+    size: int
+    changed: float
+    #: when the file was made, or the folder of its append-only file; 0 if unknown
+    created: float
+    #: when the snapshot with which it begins was taken; 0 without one
+    saved: float = 0
+    #: the keys in the first database of that snapshot; 0 if the file has no data, ``None`` if unknown
+    keys: int | None = None
+    #: how many of these have an expiry
+    expiring: int = 0
+
+
+class DataFolder(Value):
+    files: tuple[DataFile, ...] = ()
+    #: Unix time on the host
+    listed: float = 0
+    #: whether another server runs in it
+    is_shared: bool = False
+    #: false if the host has it at another path than the server, as with a container
+    is_at_its_path: bool = True
+
+
 class ProcessFacts(Value):
     """A server's process and files on its host. Unreadable values are empty or ``None``."""
 
@@ -83,6 +110,8 @@ class ProcessFacts(Value):
     swapped: int | None = None  # bytes in swap
     huge_pages: bool | None = None  # whether the kernel may give the process huge pages
     disk: Disk | None = None
+    #: without files if they were not asked for
+    data_folder: DataFolder | None = field(default_factory=DataFolder)
     package: Package | None = None
     #: whether the file of its program was deleted or replaced since its start
     is_replaced: bool = False

@@ -64,8 +64,11 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
         nodes = [(n, v) for n, v in checkup.answering if n.host == name]
         with contextlib.suppress(HostError):
             by_node.update(await _processes(host, nodes, (), root=root))
-            # These nodes run in a container, or this user cannot read their configuration.
-            unread = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
+            # These nodes run in a container, or this user cannot read their files.
+            read = {
+                node for node, facts in by_node.items() if facts.settings is not None and facts.data_folder
+            }
+            unread = [(n, v) for n, v in nodes if n.name not in read]
             if unread:
                 by_node.update(await _processes(host, unread, await listeners(host), root=True))
 
@@ -153,7 +156,8 @@ async def _processes(
         managed = str(PurePosixPath(file).parent.parent / "conf/managed.conf")
         included_files = (managed,) if file.endswith("/data/node.conf") else ()
         executable, folder = view.info.get("executable", ""), node.setting("dir") or ""
-        wanted[node.name] = ServerProcess(pid, file, included_files, executable, folder)
+        snapshot = view.config.get("dbfilename", "") if view.role == "primary" else ""
+        wanted[node.name] = ServerProcess(pid, file, included_files, executable, folder, snapshot)
     by_pid = await processes(host, list(wanted.values()), root=root) if wanted else {}
     return {name: by_pid[p.pid] for name, p in wanted.items() if p.pid in by_pid}
 

@@ -41,7 +41,11 @@ async def with_ssh_hosts(checkup: Checkup, hosts: Mapping[str, Host], spec: Spec
     }
     ssh_host_of = {address: names[0] for address, names in owners.items() if len(names) == 1}
     zones = {name: host.zone or "" for name, host in in_file.items()}
-    views = {a: HostView(facts[name], zones.get(name, ""), login=name) for a, name in ssh_host_of.items()}
+    logins = {name: host.ssh for name, host in in_file.items()}
+    views = {
+        a: HostView(facts[name], zones.get(name, ""), login=name, ssh=logins.get(name, ""))
+        for a, name in ssh_host_of.items()
+    }
     # This computer can be one of the hosts, and is inspected already.
     inspected = {name for name, own in addresses.items() if own & checkup.hosts.keys()}
     others = {name: f for name, f in facts.items() if name not in inspected}

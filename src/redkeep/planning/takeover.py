@@ -10,6 +10,8 @@ original primary finally gets its role back, since applications might use its ad
 
 from __future__ import annotations
 
+import posixpath
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
@@ -27,6 +29,7 @@ from redkeep.model.process import ProcessFacts
 from redkeep.model.serverdefaults import with_usual_names
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import ClusterView, HostFacts, NodeView, Observed, Unreachable
+from redkeep.model.unloaded import unloaded_files
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, acl_changes, is_account, needs_no_password, unmanaged_users
 from redkeep.planning.oldservers.differences import setting_differences
@@ -361,6 +364,12 @@ def _cluster_problems(observed: Observed, cluster: ClusterView) -> Iterator[str]
         )
 
 
+def kept_folder(node: DesiredNode, view: NodeView) -> str:
+    """Where an old server's files are kept before it saves. A server that has started again might have other files."""
+    run = re.sub(r"\W", "", view.run_id)[:8]
+    return posixpath.join(view.config.get("dir", ""), f"before-takeover-{node.port}-{run}")
+
+
 def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     """Yields the effects of the takeover on applications, and on jobs that use their password."""
     old = [
@@ -368,6 +377,14 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     ]
     if not old:
         return
+    for node, view in old:
+        if files := unloaded_files(view, observed.adopted[node.name]):
+            yield tr(
+                "{node} has not loaded {files}, so that data is not taken over. To load it first, see {explain}",
+                node=node.name,
+                files=listed(posixpath.join(view.config.get("dir", ""), file.name) for file in files),
+                explain=Run("explain", "data-not-loaded"),
+            )
     for engine, new in dict.fromkeys((v.engine, n.engine) for n, v in old if _is_upgrade(v.engine, n.engine)):
         yield tr(
             "{engine} is upgraded to {new}. Once a new server is a primary, there is no way back to "
@@ -402,6 +419,10 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
         "the data moves to {data}, and {folders} keeps an old copy: change jobs that read files there",
         data=data,
         folders=folders,
+    )
+    yield tr(
+        "each old server saves over its snapshot when it stops. Before that, its data files are kept in {folders}",
+        folders=listed((kept_folder(node, view) for node, view in old), 3),
     )
     yield from setting_differences(desired, observed)
     yield from _starter_notes(desired, observed)

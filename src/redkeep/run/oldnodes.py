@@ -16,7 +16,7 @@ from redkeep.errors import WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import listeners
 from redkeep.hosts.processes import ServerProcess, processes
-from redkeep.hostscripts import invocation
+from redkeep.hostscripts import invocation, script
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
@@ -45,7 +45,7 @@ REPLACE_LIMIT = 3600.0
 def stop_old_script(nodes: Iterable[NodePaths]) -> str:
     """Returns a script that stops and disables the old servers that an interrupted takeover did not replace."""
     words = (word for node in nodes for word in (node.name.rpartition("-")[2], node.own_config))
-    return invocation("takeover/stopold", *words)
+    return invocation("takeover/stopold", *words, KEEP_DATA=script("takeover/keepdata"))
 
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
@@ -147,7 +147,12 @@ async def old_processes(hosts: Mapping[str, Host], views: Views) -> dict[str, Pr
 
 async def _processes(host: Host, views: Mapping[str, NodeView]) -> dict[str, ProcessFacts]:
     reported = {
-        name: ServerProcess(int(view.info.get("process_id", 0)), view.info.get("config_file", ""))
+        name: ServerProcess(
+            int(view.info.get("process_id", 0)),
+            view.info.get("config_file", ""),
+            folder=view.config.get("dir", ""),
+            snapshot=view.config.get("dbfilename", "") if view.role == "primary" else "",
+        )
         for name, view in views.items()
     }
     by_pid, sockets, printed = await asyncio.gather(

@@ -59,4 +59,4 @@ def assert_redkeep_commands(findings: Sequence[Finding], file: str) -> None:
         assert not _NOT_FOR_MANAGED.search(finding.fix), (finding.rule, finding.fix)
         for command in finding.commands:
             if re.match(r"redkeep (?!explain|check)", command):
-                assert f" -f {file}" in command, (finding.rule, command)
+                assert f" -f {file}" in command or f" --into {file}" in command, (finding.rule, command)

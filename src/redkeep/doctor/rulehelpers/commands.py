@@ -159,7 +159,7 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
     login_in_file = (
         next((h.ssh for h in checkup.spec.hosts if h.name == node.host), "") if checkup.spec else ""
     )
-    login = login_in_file or host.login or node.host
+    login = login_in_file or host.ssh or host.login or node.host
     if login == "local":
         return Command(command)
     destination = f"ssh://{login}" if ":" in login else login  # ssh accepts host:port only in a URL

@@ -56,6 +56,12 @@ _NEEDS: dict[Need, tuple[str, str]] = {
             "restart the server at once, 'no' and 'on-failure' might leave it down"
         ),
     ),
+    "folder": (
+        tr("the server's data files"),
+        tr(
+            "add --ssh USER@HOST for its host (root, or sudo without a password), or run the check there as root"
+        ),
+    ),
     "file": (
         tr("the server's configuration file"),
         tr(
@@ -134,6 +140,9 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
     if need == "restart":
         hidden = node.process and node.process.supervisor == "container" and not node.process.restart
         return tr("it runs in a container, and the host does not show its restart policy") if hidden else ""
+    if need == "folder":
+        unlisted = node.process and node.process.data_folder is None
+        return tr("{file} is not readable", file=node.setting("dir")) if unlisted else ""
     if need in ("host", "process", "file"):
         return _why_missing_on_host(checkup, node, need)
     if need == "vantage":

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Prints facts about running servers, for hosts/processes.py. Each line @NAME starts a section of the output.
 #
-# The arguments are the servers' process IDs. Lists: CONFIG_FILES (each word is PID:PATH), FOLDERS, EXECUTABLES.
-# READ_CONFIG_FILES is the text of configfiles.sh.
+# The arguments are the servers' process IDs. Lists: CONFIG_FILES and SNAPSHOTS (each word is PID:PATH), FOLDERS, EXECUTABLES.
+# READ_CONFIG_FILES is the text of configfiles.sh, and LIST_DATA_FILES that of datafiles.sh.
 # shellcheck disable=SC2086 # lists are split into words on purpose, and set -f turns patterns off
 #include lib/showunits.sh
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
@@ -35,6 +35,21 @@ echo @processes; printf '%s\n' "$info"; [ -z "$parents" ] || grep -saH '' $paren
 echo @units; [ -z "$units" ] ||
     show_units Id,MainPID,Restart,RestartUSec,UnitFileState,ExecStart,ExecStartPre $units 2>/dev/null
 me=$(id -u)
+# The host's other servers, without Sentinels and the children that save.
+neighbours=
+if [ -n "$SNAPSHOTS" ]; then
+    neighbours=$(set +f; grep -lsaE '^[^ [:cntrl:]]*(redis|valkey)-server [^[]*(\[cluster\].*)?$' /proc/[0-9]*/cmdline)
+fi
+# Enters the folder through /proc, which also works for a server in a container.
+# shellcheck disable=SC3013 # dash has -ef
+list_data_files() ( # PID SNAPSHOT
+    cd "/proc/$1/cwd" || exit
+    if [ ! "${2%/*}" -ef . ]; then echo "$1 elsewhere"; fi
+    for other in $neighbours; do
+        if [ "$other" != "/proc/$1/cmdline" ] && [ "${other%/*}/cwd" -ef . ]; then echo "$1 shared"; fi
+    done
+    $become sh -c "$LIST_DATA_FILES" sh "$1" "${2##*/}"
+)
 for u in $users; do
     become=
     if [ "$me" = 0 ] && [ "$u" != 0:0 ]; then
@@ -48,6 +63,11 @@ for u in $users; do
         case $servers in *" ${file%%:*}:$u "*) set -- "$@" "${file#*:}" ;; esac
     done
     $become sh -c "$READ_CONFIG_FILES" sh "$@"
+    echo @datafiles
+    eval "set -- $SNAPSHOTS"
+    for file; do
+        case $servers in *" ${file%%:*}:$u "*) list_data_files "${file%%:*}" "${file#*:}" 2>/dev/null ;; esac
+    done
 done
 eval "set -- $FOLDERS"
 echo @folders; stat -L -c '%d:%i %n' "$@" 2>/dev/null

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Stops and disables the old servers that an interrupted takeover did not replace. The arguments are PORT FILE, repeated.
+# KEEP_DATA is the text of keepdata.sh.
 set -eu
 
 # Stops the old server on PORT, and prints its data folder. Stops nothing if FILE (the new node's configuration file)
@@ -26,6 +27,10 @@ down() { # PORT FILE
         return 0
     fi
     folder=$(readlink "/proc/$pid/cwd")
+    # It saves when it stops. It must stop even if its snapshots cannot be kept, because it might be a second primary.
+    if ! (cd "/proc/$pid/cwd" && sh -c "$KEEP_DATA" sh "$pid" "before-takeover-$1-$pid" ./*.rdb >/dev/null); then
+        echo "the snapshots in $folder could not be kept before $unit was stopped"
+    fi
     systemctl disable -q "$unit" || true
     systemctl stop "$unit"
     echo "$folder"

@@ -23,6 +23,7 @@ from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import NodeView
+from redkeep.model.unloaded import aof_name
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.acl import SENTINEL
@@ -30,7 +31,13 @@ from redkeep.planning.hostfiles.managedconf import config_lines
 from redkeep.planning.oldservers.sharedlogin import predates_users
 from redkeep.planning.oldservers.starters import PROGRAM
 from redkeep.planning.provision import changed_files
-from redkeep.planning.takeover import ORIGINAL_CONFIG, bus_problem, outdated_replicas, preparation_commands
+from redkeep.planning.takeover import (
+    ORIGINAL_CONFIG,
+    bus_problem,
+    kept_folder,
+    outdated_replicas,
+    preparation_commands,
+)
 from redkeep.run.context import Context, reports_primary
 from redkeep.run.oldnodes import REPLACE_LIMIT, TAKEOVER_UNIT
 from redkeep.run.steps.processes import wait_until_linked, wait_until_ready
@@ -67,6 +74,10 @@ async def add_users(context: Context, step: Step) -> None:
 
     All nodes get the users first, and only then the settings that need these users.
     """
+    for server in (
+        context.desired.servers
+    ):  # replicas reconnect, and a full sync overwrites the snapshots of both sides
+        await _keep_data_files(context, server)
     pending = [
         (node, preparation_commands(context.desired, context.observed, node))
         for node in context.desired.nodes
@@ -103,6 +114,31 @@ async def _keep_original_config(context: Context, node: DesiredNode) -> None:
     if file := context.observed.adopted[node.name].starters.own_config:
         copy = f"{node.paths.folder}/{ORIGINAL_CONFIG}"
         await context.host(node.host).run(invocation("takeover/keepconfig", file, copy))
+
+
+async def _keep_data_files(context: Context, node: DesiredNode) -> bool:
+    """Keeps the files that an old server can overwrite, and returns whether it has any."""
+    process, view = context.observed.adopted.get(node.name), context.observed.views.get(node.name)
+    if process is None or view is None:
+        return False
+    folder = kept_folder(node, view)
+    names = (view.config["dbfilename"], aof_name(view, process), view.config.get("appenddirname"))
+    result = await context.host(node.host).run(
+        invocation("takeover/keepdata", process.pid, posixpath.basename(folder), *filter(None, names)),
+        timeout=REPLACE_LIMIT,
+        check=False,
+    )
+    if not result.ok:
+        raise EngineError(
+            tr(
+                "the data files of {node} could not be kept, and the old server goes on: {reason}",
+                node=node.name,
+                reason=" ".join(result.stderr.split())[-300:],
+            ),
+            where=f"{node.host}: {folder}",
+            next=tr("fix that, and run {apply} again", apply=Run("apply")),
+        )
+    return bool(result.stdout.strip())
 
 
 def _can_rewrite(context: Context, node: DesiredNode) -> bool:
@@ -155,11 +191,21 @@ async def take_over(context: Context, step: Step) -> None:
         config += f"sentinel config-epoch {context.spec.name} {max(epochs)}\n".encode()
         copy = await _epochs_to_copy(context, node, process.config_file)
     else:
+        # The new server can cause a full sync in its shard.
+        for server in (n for n in context.desired.servers if n.shard == node.shard):
+            if await _keep_data_files(context, server) and server.name == node.name:
+                context.note(
+                    tr(
+                        "{node}: its data files from before the takeover are kept in {folder}",
+                        node=node.name,
+                        folder=kept_folder(node, view),
+                    )
+                )
         copy = await _data_to_copy(context, node, view, with_data=node.name not in outdated)
         # Report this now. If Redkeep is interrupted, the host finishes the step, and the next run skips it.
         context.note(
             tr(
-                "{node}: the old data stays in {files}. "
+                "{node}: the old server leaves its last data in {files}. "
                 "Once all new servers work, you can delete these files, but not their folder",
                 node=node.name,
                 files=joined(tr(" and "), _data_files(view, process)),
@@ -339,8 +385,7 @@ def _data_files(view: NodeView, process: ProcessFacts) -> list[str]:
     """Returns the old server's data files. Their folder is often a home folder, or has the files of other servers."""
     if view.config.get("appendonly") != "yes":
         return [_snapshot(view)]
-    in_file = (process.settings or {}).get("appendfilename", ("appendonly.aof",))[-1]
-    name = view.config.get("appendfilename", in_file)  # CONFIG GET of old versions lacks it
+    name = aof_name(view, process)
     if folder := view.config.get("appenddirname"):
         name = f"{folder}/{name}.*"
     return [_snapshot(view), posixpath.join(view.config["dir"], name)]
