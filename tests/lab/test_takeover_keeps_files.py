@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from .handmade import APPLY, ENV, PASSWORD, HandMade
+
+pytestmark = pytest.mark.safety
 
 
 def test_snapshot_that_the_old_server_has_not_loaded_survives(fresh_lab, tmp_path):

@@ -56,6 +56,7 @@ def reaches_other_keys(stage, commands, database):
     return SECRET in repr([replies, stage.dump("*", 1)]) or stage.dump("*") != before
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("account", ["{database: 1}", "{database: 1, allow: [copy, move]}"])
 def test_no_command_reaches_another_database(tmp_path, account):
     with serving(VALKEY, tmp_path, account) as stage:
@@ -94,6 +95,7 @@ def test_wrongly_checked_keys_are_out_of_reach(tmp_path, build, account, command
         assert not reaches_other_keys(stage, [command.split()], 0)
 
 
+@pytest.mark.safety
 def test_apply_confines_an_account_that_0_3_0_made(tmp_path):
     site = Site(tmp_path, "standalone", 1, engine=VALKEY.binary)
     site.write(

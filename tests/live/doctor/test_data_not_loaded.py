@@ -12,6 +12,8 @@ from tests.live.doctor.fixes import commands, run_lines
 from tests.live.everykind.engines import REDIS, REDIS_6_2, VALKEY
 from tests.live.servers import running, until
 
+pytestmark = pytest.mark.safety
+
 RULE = "data-not-loaded"
 RDB, AOF = "save 3600 1\n", "appendonly yes\n"
 KEYS = {f"key:{number}": "1" for number in range(200)}
