@@ -220,6 +220,7 @@ class Node:
             f'aclfile "{self.folder}/conf/users.acl"\nmasteruser link\nmasterauth {LINK_PASSWORD}\n'
             f'save ""\n{"save 3600 1" if "rdb" in self.settings.persistence else ""}\n'
             f"appendonly {'yes' if 'aof' in self.settings.persistence else 'no'}\nrepl-diskless-sync-delay 0\n"
+            f"appendfsync {self.settings.appendfsync}\n"
             f"{cluster if self.settings.mode == 'cluster' else ''}"
         )
         (self.folder / "conf/users.acl").write_text(
@@ -460,11 +461,18 @@ class Sentinels:
 
     @classmethod
     def create(
-        cls, lab: Lab, installed: Installed, persistence: Persistence, down_after: int = 1500
+        cls,
+        lab: Lab,
+        installed: Installed,
+        persistence: Persistence,
+        down_after: int = 1500,
+        **gate_options: Any,
     ) -> Sentinels:
         ports = lab.ports(3)
         addresses = tuple(Address(f"127.0.0.{i}", port) for i, port in enumerate(ports, 1))
-        nodes = start_replication(lab, installed, persistence, 2, sentinels=addresses, primary_name="main")
+        nodes = start_replication(
+            lab, installed, persistence, 2, sentinels=addresses, primary_name="main", **gate_options
+        )
         deployment = cls(nodes, ports, base=lab.base)
         for port in ports:
             folder = lab.base / f"sentinel-{port}" / "data"

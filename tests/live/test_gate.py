@@ -211,8 +211,8 @@ def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, ins
 
 @on_engines()
 def test_cluster_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    """With an append-only file, kill -9 loses no write."""
-    cluster = Cluster.create(lab, installed, "aof").with_long_timeout()
+    """With ``appendfsync always``, kill -9 loses no write."""
+    cluster = Cluster.create(lab, installed, "aof", appendfsync="always").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
     gate = cluster.nodes[0].start_gate()
@@ -426,7 +426,7 @@ def test_sentinel_replica_that_the_operator_promoted_stays_primary(lab: Lab, ins
 
 @on_engines()
 def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    deployment = Sentinels.create(lab, installed, "aof", down_after=30_000)
+    deployment = Sentinels.create(lab, installed, "aof", down_after=30_000, appendfsync="always")
     keys = write_confirmed(deployment.nodes[0].port)
     deployment.nodes[0].kill()
     deployment.nodes[0].start_and_wait()
@@ -807,7 +807,7 @@ def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
 @on_engines()
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
     """The switchover was interrupted before it rewrote node.conf, so the new primary's file still has ``replicaof``."""
-    old, new = start_replication(lab, installed, "aof")
+    old, new = start_replication(lab, installed, "aof", appendfsync="always")
     until(lambda: "state=online" in info(old.port).get("slave0", ""))
     # A replica rewrites its append-only file after its first sync. A crash during the rewrite leaves the file empty.
     until(lambda: info(new.port)["aof_rewrite_in_progress"] == info(new.port)["aof_rewrite_scheduled"] == "0")
@@ -961,6 +961,8 @@ def test_append_only_file_is_not_trusted_after_a_power_cut(lab: Lab, installed: 
     # With appendfsync always every acknowledged write was on the disk.
     always = replace(primary.settings, appendfsync="always")
     (primary.folder / "conf/gate.env").write_text(gate_env(always))
+    (primary.data / "gate.fsync").write_text("always\n")
+    boot_file.write_text(" ".join(["another-boot", *rest]) + "\n")
     assert primary.start_gate().wait(60) == 0
     assert "no replica is ahead" in primary.journal
 

@@ -237,7 +237,9 @@ def test_running_primary_that_is_made_a_replica_keeps_its_writes(lab, installed)
 
 @on_engines(("aof",), ("rdb",))
 def test_restarts_and_switchovers_that_lose_nothing_leave_no_record(lab, installed, persistence):
-    primary, replica = start_replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
+    primary, replica = start_replication(
+        lab, installed, persistence, appendfsync="always", wait_peers_seconds=60, query_seconds=20
+    )
 
     def restart(node, follower):
         stop(node)

@@ -102,7 +102,7 @@ def render(answers: Answers) -> str:
     # No other host has a copy from which a crashed server could get its writes back.
     is_alone = (len(hosts) == 1 or answers.mode == "standalone") and hosts[0]["ssh"] != "local"
     if is_alone:
-        more += [tr("persistence: rdb+aof        # a crash loses at most one second of writes")]
+        more += [tr("persistence: rdb+aof        # a crash loses at most two seconds of writes")]
     limit = f"maxmemory: {scalar(answers.maxmemory)}\n" if answers.maxmemory else ""
     text = str.format(  # not Message.format: the YAML parser takes only a plain string
         translated(_TEMPLATE),
@@ -216,7 +216,7 @@ clients: {clients:<19}# private: inside the hosts' network | public
 {limit_example}\
 # eviction: allkeys-lru     # delete old keys if memory is full; default: never
 {persistence}{allow_from}""")
-_PERSISTENCE_EXAMPLE = tr("# persistence: aof          # a crash loses at most one second of writes\n")
+_PERSISTENCE_EXAMPLE = tr("# persistence: aof          # a crash loses at most two seconds of writes\n")
 _ALLOW_FROM_EXAMPLE = tr("# allow_from: [10.0.0.0/8]  # addresses that may connect; default: any\n")
 _LIMIT_EXAMPLE = tr("# maxmemory: 2GiB           # data limit of each server; default: no limit\n")
 _AUTO_LIMIT = tr("maxmemory: auto             # what the hosts can hold and back up; or 2GiB\n")

@@ -34,7 +34,7 @@ load_state() { K_REPLICAS='' K_REACHED='' K_ROLE=master; }
 read_disk() { DISK_CUT=false LOAD_ERROR='' STOPPED_AT='' DISK_REPLID=''; printf -v NEWEST '%(%s)T' -1; ((NEWEST -= AGE)); }
 log() { :; }
 sync() { :; }
-WAIT_PEERS=0 PERSISTENCE=none ALIASES='' PRIMARY_NAME=main ANYWAY=''
+KILLED=false WAIT_PEERS=0 PERSISTENCE=none ALIASES='' PRIMARY_NAME=main ANYWAY=''
 echo 'boot aof 0' >gate.boot
 : >node.conf
 while IFS= read -r -u 6 request; do

@@ -146,6 +146,7 @@ request_election() {
         fi
         LAST_FORCE=$SECONDS
         query "$AHEAD" CLUSTER FAILOVER FORCE >/dev/null
+        limit_election # without enough votes, the Cluster would be down even with this node
     fi
     delay_start $pause "$why, $votes answer, $ANYWAY"
 }
@@ -163,10 +164,12 @@ clear_slot_marks() {
 
 # outlast_suspicion: the others call a primary failing for two node timeouts, even if it is back. A replica that has
 # restarted cannot be elected at first, but it can as soon as it has copied this node, which by then accepts writes. So
-# after a reboot the voter answers in place of this node until no peer suspects it. Needs a recent read_cluster.
+# after a reboot or a long wait, the voter answers in place of this node until no peer suspects it.
+# Needs a recent read_cluster.
 outlast_suspicion() {
     local until=$((SECONDS + 8 * WAIT_PEERS))
-    has_rebooted && [ -z "$LOAD_ERROR" ] && ! has_slot_marks || return
+    if ! has_rebooted && ! $NO_ELECTION; then return; fi
+    if [ -n "$LOAD_ERROR" ] || has_slot_marks; then return; fi
     while $SUSPECTED && ! $REPLACED && [ "$SECONDS" -lt $until ]; do
         start_voter
         delay_start 0.2 "other nodes still consider this primary failing, and could replace it while it accepts writes"
@@ -178,6 +181,7 @@ outlast_suspicion() {
 # demote_predecessor: the old primary has every write, and goes on accepting more. Our higher epoch would take its slots
 # and replace its data. So the voter announces that epoch: the old primary becomes our replica, and can be elected.
 demote_predecessor() {
+    KILLED=false NO_ELECTION=false # we lack more than our own last writes
     mark_maybe_ahead "$PREDECESSOR"
     start_voter
     delay_start 0.2 "${PREDECESSOR/,/:} has not heard of this node's promotion, and holds newer writes, $ANYWAY"
@@ -221,6 +225,7 @@ gate_cluster() {
         if [ -n "$AHEAD" ]; then
             delay_start 1 "the replica ${AHEAD/,/:} holds writes that this node lacks, and its" \
                 "cluster-replica-no-failover prevents its promotion; set that to no, $ANYWAY"
+            limit_election
         elif $MISSING && [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
         elif ABSENT=$REPLICA_ABSENT && awaits_replicas; then

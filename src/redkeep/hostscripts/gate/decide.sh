@@ -34,6 +34,10 @@ record_start() {
     local size=0 state
     [ ! -e server.log ] || size=$(stat -c %s server.log)
     state="$BOOT $PERSISTENCE $size"
+    if [ ! -e gate.fsync ] || [ "$(<gate.fsync)" != "$APPENDFSYNC" ]; then
+        echo "$APPENDFSYNC" >gate.fsync
+        if [ "$APPENDFSYNC" = always ]; then sync gate.fsync 2>/dev/null; fi
+    fi
     # The file's modification time records the last start.
     [ -e gate.boot ] && [ "$(<gate.boot)" = "$state" ] && touch gate.boot && return
     echo "$state" >gate.boot

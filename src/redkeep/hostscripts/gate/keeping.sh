@@ -58,7 +58,7 @@ keep_files() {
 record_rollback() {
     local from=$NEWEST failed=kept/${K_LAST%%,*}
     if [[ $PERSISTENCE == *aof* ]] && ! $EMPTY && ! $DISK_CUT; then
-        # Only the last two seconds before a power cut are not on the disk. The server still ran at K_AT.
+        # Only the last two seconds before a crash or a power cut are not on the disk. The server still ran at K_AT.
         from=$(($(larger "$NEWEST" "${K_AT:-0}") - 2))
     fi
     if $EMPTY; then # if the files were deleted, the links still have them

@@ -8,7 +8,7 @@
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
-# A crashed primary might come back with old data: a snapshot, an append-only file truncated by a power cut, or nothing.
+# A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
 # Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine.
 #
@@ -18,6 +18,7 @@
 #
 # Needs bash >= 4.2, coreutils, awk, find, grep, sed and flock. Settings are in N/conf/gate.env. Files in N/data:
 #   gate.boot     boot ID, persistence mode and log size at the last start
+#   gate.fsync    the appendfsync of the running server; redkeep apply updates it after CONFIG SET
 #   gate.address  the last evidence that this machine is the member (address.sh)
 #   gate.waits    exists while the gate waits for a majority of hosts, or for its address
 #   gate.mended   its time is that of the last repair of the append-only file

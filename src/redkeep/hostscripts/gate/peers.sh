@@ -34,6 +34,17 @@ wait_for_replicas() {
         "might have a better copy have not started (limit: $((12 * WAIT_PEERS)) s)"
 }
 
+# limit_election: call it in each round in which the election of a replica is due. A killed primary lacks two seconds of
+# writes at most, and usually none, which is no reason for an outage without end. So after a minute, NO_ELECTION says that
+# its replicas no longer count as ahead. Each of them keeps its files before it copies ours (keep/main.sh).
+NO_ELECTION=false ELECTION_DUE_AT=
+limit_election() {
+    if $KILLED && ! $NO_ELECTION && [ $((SECONDS - ${ELECTION_DUE_AT:=$SECONDS})) -gt $((12 * WAIT_PEERS)) ]; then
+        log "no replica was elected within $((12 * WAIT_PEERS)) s; the last writes might be only in the replicas' kept files"
+        NO_ELECTION=true MAYBE_AHEAD=''
+    fi
+}
+
 # is_outdated ADDRESS: true if that server has missed a restore, and still has the keys from before it (outdated.sh).
 is_outdated() { [ -e "${NODE-}/../outdated/servers/$1" ]; }
 
@@ -50,7 +61,7 @@ is_ahead() {
     # A replica notices a dead link only after a minute. It has no write that is newer than the last byte it received.
     ! field_is master_link_status up "$1" || down=$(number_field master_last_io_seconds_ago "$1") || down=0
     printf -v now '%(%s)T' -1
-    if $DISK_COMPLETE; then
+    if $DISK_COMPLETE || $NO_ELECTION; then
         # A replica that followed another primary after our last write has that primary's writes.
         if [ "$MODE" = sentinel ] && [ "$down" -ge 0 ] && ! replicates_from_self "$1"; then
             [ $((now - down)) -le $((NEWEST + 2)) ] || return 0

@@ -181,6 +181,7 @@ gate_replication() {
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
             delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
                 "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
+            if [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] || [[ $FLAGS == *_down* ]]; then limit_election; fi
         elif [ -n "$AHEAD" ]; then
             if [ -n "$SILENT" ] && may_wait_longer; then
                 delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
@@ -200,8 +201,8 @@ gate_replication() {
                 "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
         elif [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
-        elif lacks_majority && ! { $DISK_COMPLETE && $LOCALLY_MONITORED; }; then
-            # The exception: only our process died, no write is missing, and the local Sentinel was running all the
+        elif lacks_majority && ! { { $DISK_COMPLETE || $KILLED; } && $LOCALLY_MONITORED; }; then
+            # The exception: only our process died, its file is intact, and the local Sentinel was running all the
             # time. A restart is then no worse than if the process had kept running.
             wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
         elif awaits_replicas; then

@@ -39,7 +39,10 @@ remember_info() {
     read_field master_replid "$INFO"
     id=$VALUE
     printf -v K_AT '%(%s)T' -1
-    K_STOPPED='' K_REACHED=''
+    K_STOPPED='' K_REACHED='' K_SYNCED=''
+    if field_is aof_buffer_length 0 "$INFO" && field_is aof_pending_bio_fsync 0 "$INFO" && read_field server_time_usec "$INFO"; then
+        K_SYNCED=${VALUE%??????}
+    fi
     if field_is role master "$INFO"; then
         [ "$K_ROLE" = new ] && ! has_keys "$INFO" || now_primary_of "$id" || return
         remember_shards

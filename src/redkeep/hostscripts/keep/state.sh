@@ -13,23 +13,24 @@
 #   K_OTHERS    in a Cluster, the IDs of the primaries of the other shards
 #   K_KEYS      "no" if the running server had no keys at K_AT
 #   K_AOF       "aof" or "none": whether it wrote an append-only file at K_AT. That can change without a restart
+#   K_SYNCED    the time of the last look, if no write waited for the append-only file and no fsync was running
 #   K_STALE     for a replica that has not synced since its start: the time of its newest write; 0 if unknown
 #   K_SIZES     NAME=BYTES for each append-only file
 #   K_LOG       INODE,BYTES of server.log, as far as it has been read
 #   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
 #   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
 #   K_LAST      ID,REASON,FROM of the last record without files
-K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY LINKED REPLICAS OTHERS KEYS AOF STALE SIZES LOG SYNC ERROR LAST'
+K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY LINKED REPLICAS OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST'
 KEEP_SECONDS=$((7 * 86400))
 
 # load_state: fails if nothing is remembered.
 load_state() {
     local name value
-    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_LINKED='' K_REPLICAS='' K_KEYS=''
+    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_LINKED='' K_REPLICAS='' K_KEYS='' K_SYNCED=''
     K_OTHERS='' K_REACHED='' K_AOF='' K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST='' K_MARKS=''
     [ -s kept/current/state ] || return
     while read -r name value; do
-        case $name in AT | STOPPED | OFFSET | REACHED | LINKED | STALE) is_number "$value" || continue ;; esac
+        case $name in AT | STOPPED | OFFSET | REACHED | LINKED | SYNCED | STALE) is_number "$value" || continue ;; esac
         [[ ! $name =~ ^[A-Z_]+$ || " $K_NAMES " != *" $name "* ]] || printf -v "K_$name" '%s' "$value"
     done <kept/current/state
 }

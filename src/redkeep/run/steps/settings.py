@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -55,6 +57,9 @@ async def set_settings(context: Context, step: Step) -> None:
             if is_editable(name):
                 raise Harm(what, node, [name], next=hint)
             raise EngineError(what, where=node.name, next=hint)
+    if "appendfsync" in names:  # for ``synced_every_write`` in gate/disk.sh
+        file = shlex.quote(f"{node.paths.data}/gate.fsync")
+        await context.run_as_server_user(node, f"echo {node.settings['appendfsync']} >{file} || true")
     # Before 7.0, this limit also applies to the SETBIT and APPEND that a server replays (Redis pull request 10603).
     limits_replay = "proto-max-bulk-len" in names and not node.engine.supports(Capability.MULTIPART_AOF)
     if limits_replay and view and view.config.get("appendonly") == "yes":
