@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import Any
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.watch import clock, notify
 from redkeep.watch.aftermath import aftermath, kept_message
 from redkeep.watch.checkups import HealthReport
@@ -31,6 +31,8 @@ _KEPT_MEMORY_S = 90 * _DAY_S
 _STOP_TIMEOUT_S = 10.0
 #: An answer of ``redkeep status`` -> seconds for which it must last before it causes a message.
 _CONFIRM_S = {"no": 10.0, "unknown": 60.0}
+#: Seconds for which a message waits until ``redkeep status`` has written through the proxies.
+_PROXY_TEST_S = 45.0
 #: Event -> Apprise's notification type, if it is not "warning".
 _NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
 
@@ -48,6 +50,8 @@ class Announcer:
         #: ``monitor.py`` keeps these two up to date; ``None`` while the health is not known
         self.texts = Texts(alerts.language)
         self.health: HealthReport | None = None
+        #: whether applications write through proxies, which the probes bypass
+        self.has_endpoint = False
         #: returns whether the alert about failing writes should wait for its cause
         self.awaits_cause: Callable[[], bool] = lambda: False
         self.outboxes = {
@@ -157,6 +161,8 @@ class Announcer:
             self._warned_at |= {f"kept {copy['id']}": now for copy in new}
             self._send_warning(_kept_topic(new), *kept_message(self.texts, new))
         bad = {t: answer for t, answer in _bad_topics(health).items() if t == "backups" or not explained}
+        if health.proxy_writes == "no" and not any(probe.down for probe in self._probes.values()):
+            bad["writes"] = "no"  # a missing replica does not explain that
         keys = {topic: f"health {topic} {answer}" for topic, answer in bad.items()}
         self._bad_since = {key: self._bad_since.get(key, now) for key in keys.values()}
         for topic, key in keys.items():
@@ -164,6 +170,8 @@ class Announcer:
                 title, text = self.texts.answer(topic, bad[topic]), health_warning(self.texts, topic, health)
                 self._send_warning(f"health {topic}", title, text)
         for topic in (topic for topic, answer in health.answers.items() if answer == "yes"):
+            if topic == "writes" and health.proxy_writes == "unknown":
+                continue
             warned = [self._warned_at.pop(f"health {topic} {answer}", 0.0) for answer in _CONFIRM_S]
             if any(warned):
                 title, text = self.texts.answer(topic, "yes"), remaining(self.texts, health)
@@ -211,6 +219,7 @@ class Announcer:
 
     def _about(self, incident: Incident, event: IncidentEvent) -> Message:
         named_copies: set[str] = set()
+        posted = clock.now()
 
         def wording() -> Wording | None:
             probes = self._probes.values()
@@ -227,6 +236,11 @@ class Announcer:
                 advice = next_step(self.texts, self.health if is_known else None).text
                 if event == "no writes" and self.texts.managed and not is_known:
                     self._without_step = incident
+            if self.has_endpoint and event != "no writes" and not incident.interrupted:
+                if not self.health and abs(clock.now() - posted) < _PROXY_TEST_S:
+                    return None
+                if (answer := (self.health and self.health.proxy_writes) or "unknown") != "yes":
+                    return self._without_endpoint(incident, answer, advice)
             title, text = self.texts.message(self._name, incident, event, advice)
             return Wording(title, text, _NOTIFICATION_TYPES.get(event, "warning"))
 
@@ -247,6 +261,14 @@ class Announcer:
         time = incident.ended if event == "recovered" and incident.ended else incident.began
         message = Message(_topic(incident), time, wording, finished, trace)
         return message
+
+    def _without_endpoint(self, incident: Incident, answer: str, advice: str) -> Wording:
+        """Replaces a message that would say that writes work. ``report_health`` says so when they do."""
+        if self._once_a_day(f"health writes {answer}"):
+            self._save()
+        title = self.texts.titled(self._name, self.texts.proxy_writes(answer))
+        text = joined("\n", [self.texts.summary(incident), advice])
+        return Wording(title, text, "failure" if answer == "no" else "warning")
 
     def _send_warning(self, topic: str, title: str, text: str, kind: str = "warning") -> None:
         wording = Wording(self.texts.titled(self._name, title), text, kind)

@@ -51,6 +51,8 @@ class HealthReport(Value):
     silent_nodes: Sequence[str] = ()
     #: the one next step; if it is empty, the first problem says what a person must do
     next: str = ""
+    #: whether applications can write through all proxies: yes, no or unknown; empty without an endpoint
+    proxy_writes: str = ""
 
     @property
     def good(self) -> bool:
@@ -67,6 +69,10 @@ class HealthReport(Value):
             answers["endpoint"] = "no" if any(p["answer"] == "no" for p in own) else "unknown"
         elif status.get("proxies") and not of_proxies:
             answers["endpoint"] = "yes"
+        found = {p["answer"] for p in of_proxies if p["name"] == PROXIES_WORK and p["topic"] != "failover"}
+        if any(not proxy.get("primary") for proxy in status.get("proxies", ())) and health["writes"] != "yes":
+            found.add("unknown")  # without a primary, no write was tried
+        proxy_writes = "no" if "no" in found else "unknown" if found else "yes"
         return cls(
             status["state"],
             [
@@ -83,6 +89,7 @@ class HealthReport(Value):
             status["kept"],
             [node["name"] for node in status["nodes"] if node["role"] == "unreachable"],
             Suggestion.received(status.get("next") or "", status.get("next_argv")),
+            proxy_writes if status.get("proxies") else "",
         )
 
     @classmethod

@@ -160,6 +160,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "layout": deployment.layout.as_json(),
         "shards": [shards[number] for number in sorted(shards)],
         "sentinels": [node.host for node in state.desired.sentinels],
+        "endpoint": bool(deployment.spec.endpoint),
         "password": deployment.secrets.watch,
         "ca": (deployment.local_state.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},

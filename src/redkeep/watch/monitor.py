@@ -111,6 +111,7 @@ class Watch:
                         for code in ("en", "zh")
                     }
                     self._announcer.texts = texts[self.deployment.alerts.language]
+                    self._announcer.has_endpoint = bool(self.deployment.description.get("endpoint"))
                     if self.page:
                         self.page.texts = texts
                     await wait_for_probes(self._probes)

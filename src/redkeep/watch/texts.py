@@ -94,7 +94,9 @@ class Texts:
         text = self.tr("writes work")
         if len(probes) > 1:
             text = self.tr("all {count} shards take writes", count=len(probes))
-        if without_replica := [probe.shard for probe in probes if probe.no_replica_since is not None]:
+        if health and health.proxy_writes in ("no", "unknown"):
+            text = self.proxy_writes(health.proxy_writes)
+        elif without_replica := [probe.shard for probe in probes if probe.no_replica_since is not None]:
             lack = self.tr("no replica in sync for {shards}", shards=self.shards(without_replica))
             text = self.tr("{state}, but there is {lack}", state=text, lack=lack)
         elif health and health.answers.get("writes") == "no":
@@ -102,6 +104,12 @@ class Texts:
         elif health and health.answers.get("failover") == "no":
             text = self.tr("{state}, but {problem}", state=text, problem=self.answer("failover", "no"))
         return self.sentence(text)
+
+    def proxy_writes(self, answer: str) -> str:
+        """For the answers "no" and "unknown"."""
+        if answer == "no":
+            return self.tr("the primary answers, but writes through the endpoint fail")
+        return self.tr("the primary answers, but writes through the endpoint are not confirmed")
 
     def no_writes(self, shards: Collection[int], *, unreachable: bool = False) -> str:
         if unreachable:
