@@ -17,6 +17,8 @@ ENOUGH_SENTINELS = tr("enough Sentinels answer for a failover")
 #: A higher epoch is forged: each failover attempt adds one, so reaching this takes 30 years at one per second. After
 #: 2^64 - 1 the counter wraps to 0, and no Sentinel votes in an epoch lower than its own.
 MAX_PLAUSIBLE_EPOCH = 1_000_000_000
+#: If Redkeep tells the Sentinels the primary, the config epoch is a multiple of this. The proxies recognize it by that.
+ORDERED_EPOCHS = 100
 #: A Sentinel sends PING every second, so an older reply shows a silent node.
 _PING_REPLY_MS = 2500
 #: The times since the last reply and since the last valid reply differ by less than this if they are the same reply.
@@ -46,6 +48,14 @@ def can_elect(entries: Collection[SentinelEntry]) -> bool:
 def epoch_of(entry: SentinelEntry) -> int:
     """Returns the epoch as an unsigned number. SENTINEL MASTER prints it as signed."""
     return entry.config_epoch % 2**64
+
+
+def decides_alone(entry: SentinelEntry) -> bool:
+    """Whether Redkeep has told this Sentinel the primary, and it has met no majority since.
+
+    The proxies then need no other Sentinel: ``_votes`` in ``hostfiles/haproxy.py`` has the same rule.
+    """
+    return epoch_of(entry) > 0 and epoch_of(entry) % ORDERED_EPOCHS == 0 and votes(entry).total < entry.quorum
 
 
 def refusing_peers(entry: SentinelEntry) -> list[Address]:

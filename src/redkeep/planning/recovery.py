@@ -17,7 +17,7 @@ from redkeep.model.remedy import Remedy
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import votes
+from redkeep.planning.quorum import decides_alone, votes
 from redkeep.planning.switchover import is_primary
 
 #: A primary runs if its replica has heard from it within these seconds. Redkeep has waited longer for its host.
@@ -64,6 +64,16 @@ def lacks_majority(desired: Desired, observed: Observed) -> bool:
         (sum(n.is_primary and bool(n.slots) for n in cluster.nodes) for cluster in clusters), default=0
     )
     return bool(voters) and sum(_serves(observed, n) for n in desired.all_servers) < majority(voters)
+
+
+def unconfirmed_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
+    """Returns the running primary that the proxies do not use, because the hosts of most Sentinels are off."""
+    reachable = sum(node.host in observed.facts for node in desired.sentinels)
+    if not desired.spec.endpoint or reachable >= desired.spec.quorum or not lacks_majority(desired, observed):
+        return None
+    entries = desired.sentinel_entries(observed.nodes).values()
+    named = desired.at(max(entries, key=lambda entry: entry.config_epoch).address)
+    return named if named and _serves(observed, named) and not any(map(decides_alone, entries)) else None
 
 
 def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -> DesiredNode:

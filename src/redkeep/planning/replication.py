@@ -200,6 +200,10 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
                 stale=", ".join(map(str, stale[:3])),
             )
             yield desired.node(name).step("reset", "reset-sentinel", why)
+        elif primary_view and desired.node(name).announced in entry.sentinels and not entry.down_sentinels:
+            yield desired.node(name).step(
+                "reset", "reset-sentinel", tr("it lists itself as another Sentinel")
+            )
 
 
 def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:

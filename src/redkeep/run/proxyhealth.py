@@ -11,7 +11,7 @@ from redkeep.errors import HostError, RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK, Condition
+from redkeep.model.health import NODES_ANSWER, PROXIES_CURRENT, PROXIES_WORK, Answer, Condition
 from redkeep.model.proxy import OLD_SERVER, ProxyReport
 from redkeep.model.topology import Observed, ProxyView, Unreachable
 from redkeep.observe.healthprobes import try_write
@@ -22,6 +22,7 @@ from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.migration.facts import OldView
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.migration.texts import repairing_command
+from redkeep.planning.recovery import unconfirmed_primary
 from redkeep.planning.switchover import is_primary
 from redkeep.run.migration.observing import facts_in
 from redkeep.run.migration.storing import stored_migration
@@ -46,13 +47,23 @@ async def proxy_conditions(deployment: Session, state: State) -> list[Condition]
     """Leaves out the proxies that were only added to the deployment file, and have not been applied yet."""
     desired, observed = state.desired, state.observed
     migration, command = deployment.unfinished.requests.get(MIGRATE), repair_command(deployment, state)
-    conditions = list(_unreachable(deployment, state))
+    conditions = list(unchecked_proxies(deployment, state))
     proxies = [
         (p, v) for p, v in reachable_proxies(desired, observed) if p.host in deployment.proxies.recorded
     ]
     problems = await asyncio.gather(
         *(write_problem(deployment, state, observed, proxy, view) for proxy, view in proxies)
     )
+    if (conditions or any(problems)) and (primary := unconfirmed_primary(desired, observed)):
+        promote = Run("promote", primary.name)
+        text = tr(
+            "the proxies do not use the primary {primary}, because most Sentinels do not answer. "
+            "To use it without them: {promote}",
+            primary=primary.name,
+            promote=promote,
+        )
+        answer: Answer = "no" if any(problems) else "unknown"
+        conditions.append(Condition("writes", PROXIES_WORK, answer, text, promote, follows=NODES_ANSWER))
     comparable = (
         not deployment.edit.waits
         and not (lock_holder(observed)[1] or deployment.unfinished.upgraded)
@@ -92,7 +103,7 @@ async def proxy_conditions(deployment: Session, state: State) -> list[Condition]
     return conditions
 
 
-def _unreachable(deployment: Session, state: State) -> Iterator[Condition]:
+def unchecked_proxies(deployment: Session, state: State) -> Iterator[Condition]:
     for proxy in state.desired.proxies:
         view = state.observed.proxies[proxy.host]
         if proxy.files and proxy.host in deployment.proxies.recorded and isinstance(view, Unreachable):

@@ -5,21 +5,24 @@ The host of the old primary stays in the deployment, and need not answer. Nothin
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
 from pathlib import Path
 
-from redkeep.errors import RefusedError
+from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.sessions import connect_in_outage, host_key_prompt, refuse_adopted
 from redkeep.messages import joined, tr
-from redkeep.model.advice import Run
+from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, confirm, question
 from redkeep.model.finding import listed
-from redkeep.model.plan import Plan
+from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.recovery import (
     best_replica,
     failed_primary,
@@ -27,13 +30,15 @@ from redkeep.planning.recovery import (
     lacks_majority,
     promotion_cost,
     promotions,
+    unconfirmed_primary,
 )
 from redkeep.planning.successor import promotion_step
 from redkeep.planning.switchover import is_primary
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
-from redkeep.run.observing import current_state
+from redkeep.run.observing import current_state, with_current_proxies
 from redkeep.run.opening import open_deployment
+from redkeep.run.proxyhealth import unchecked_proxies, write_problem
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.failover import fail_over
@@ -50,45 +55,93 @@ class PromoteResult(Value):
     applications: tuple[str, ...] = ()
     #: the new primaries of other shards, in a Cluster that had no majority
     others: tuple[str, ...] = ()
+    #: whether the node was the primary already, and the proxies were told to use it without a majority
+    confirmed: bool = False
+    #: a sentence for each proxy whose host cannot be reached
+    unchecked: tuple[str, ...] = ()
 
 
 async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: Emit) -> PromoteResult:
     """Raises ``RefusedError`` if the primary still runs, or if the engine can replace it by itself."""
     refuse_adopted(spec, file)
     sessions = await connect_in_outage(spec, LocalState(file, spec.name).root, host_key_prompt(approve))
-    async with open_deployment(spec, file, save_state=True, approve=approve, sessions=sessions) as deployment:
+    async with open_deployment(
+        spec, file, save_state=True, approve=approve, sessions=sessions, proxies=True
+    ) as deployment:
         deployment.require_created()
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
-        if is_primary(state.observed, node):
-            if watched := _still_watched(state):  # someone has promoted it behind the Sentinels' back
-                return await _without_majority(deployment, state, watched, node, approve, emit)
-            return PromoteResult(node.name, None)
-        old = failed_primary(state.desired, state.observed, node)
-        approval = _question(state.desired, state.observed, old, node)
-        if lacks_majority(state.desired, state.observed):
-            return await _without_majority(deployment, state, old, node, approve, emit)
-        await confirm(approve, approval, next=tr("run the command again"))
-
-        async def replan(after: str) -> Round[Context]:
-            now = await current_state(deployment, state, hosts=False)
-            context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
-            if after or is_primary(now.observed, node):
-                return Round(Plan(), context)
-            args = {"from": failed_primary(now.desired, now.observed, node).name}
-            return Round(
-                Plan.of([node.step("replicate", "promote", tr("{old} is down", old=old.name), **args)]),
-                context,
+        result = await _promote(deployment, state, node, approve, emit)
+        if spec.endpoint:
+            state = await with_current_proxies(
+                deployment, await current_state(deployment, state, hosts=False)
             )
+            await _require_writes_through_proxies(deployment, state, node)
+        return replace(result, unchecked=tuple(c.text for c in unchecked_proxies(deployment, state)))
 
-        async with deployment.locked("promote"):
-            journal, actions = deployment.journal("promote"), {"promote": fail_over}
-            await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
-            if spec.mode == "standalone":
-                view = await deployment.fleet.view(node)
-                history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
-                promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
-        return PromoteResult(node.name, old.name, approval.applications)
+
+async def _promote(
+    deployment: Session, state: State, node: DesiredNode, approve: Approve, emit: Emit
+) -> PromoteResult:
+    if is_primary(state.observed, node):
+        if watched := _still_watched(state):  # someone has promoted it behind the Sentinels' back
+            return await _without_majority(deployment, state, watched, node, approve, emit)
+        if node == unconfirmed_primary(state.desired, state.observed):
+            return await _without_majority(deployment, state, None, node, approve, emit)
+        return PromoteResult(node.name, None)
+    old = failed_primary(state.desired, state.observed, node)
+    approval = _question(state.desired, state.observed, old, node)
+    if lacks_majority(state.desired, state.observed):
+        return await _without_majority(deployment, state, old, node, approve, emit)
+    await confirm(approve, approval, next=tr("run the command again"))
+
+    async def replan(after: str) -> Round[Context]:
+        now = await current_state(deployment, state, hosts=False)
+        context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
+        if after or is_primary(now.observed, node):
+            return Round(Plan(), context)
+        args = {"from": failed_primary(now.desired, now.observed, node).name}
+        return Round(
+            Plan.of([node.step("replicate", "promote", tr("{old} is down", old=old.name), **args)]),
+            context,
+        )
+
+    async with deployment.locked("promote"):
+        journal, actions = deployment.journal("promote"), {"promote": fail_over}
+        await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
+        if deployment.spec.mode == "standalone":
+            view = await deployment.fleet.view(node)
+            history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
+            promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
+    return PromoteResult(node.name, old.name, approval.applications)
+
+
+async def _require_writes_through_proxies(deployment: Session, state: State, primary: DesiredNode) -> None:
+    observed = state.observed
+    proxies = [
+        (p, v) for p, v in reachable_proxies(state.desired, observed) if p.host in deployment.proxies.recorded
+    ]
+    problems = await asyncio.gather(*(write_problem(deployment, state, observed, *each) for each in proxies))
+    if failed := [
+        joined(": ", [p.host, text]) for (p, _), text in zip(proxies, problems, strict=True) if text
+    ]:
+        hint: str = Run("status")
+        if lacks_majority(state.desired, observed) and (
+            off := [h for h in observed.hosts if h not in observed.facts]
+        ):
+            hint = tr(
+                "start {hosts}. If they are lost for good, take them out of the deployment file, then run {lost}",
+                hosts=listed(off),
+                lost=Run("apply", *for_each("--lost", off)).conditional,
+            )
+        raise EngineError(
+            tr(
+                "{primary} is the primary, but applications cannot write through every proxy",
+                primary=primary.name,
+            ),
+            where=joined("; ", failed),
+            next=hint,
+        )
 
 
 def _still_watched(state: State) -> DesiredNode | None:
@@ -100,11 +153,25 @@ def _still_watched(state: State) -> DesiredNode | None:
 
 
 async def _without_majority(
-    deployment: Session, state: State, old: DesiredNode, new: DesiredNode, approve: Approve, emit: Emit
+    deployment: Session, state: State, old: DesiredNode | None, new: DesiredNode, approve: Approve, emit: Emit
 ) -> PromoteResult:
-    """Replaces all primaries whose hosts are off, because a Cluster serves no key until it has a majority again."""
+    """Replaces all primaries whose hosts are off, because a Cluster serves no key until it has a majority again.
+
+    Without ``old``, ``new`` is the primary already, and only the proxies wait for a majority.
+    """
     desired, observed = state.desired, state.observed
-    successors = {old.name: new} | {
+    for proxy, view in reachable_proxies(desired, observed):
+        if view.report and view.report.primary != new.name and view.report.answers.get(view.report.primary):
+            raise RefusedError(
+                tr(
+                    "nothing was changed: {old} still runs, and the proxy on {host} leads to it",
+                    old=view.report.primary,
+                    host=proxy.host,
+                ),
+                where=f"endpoint: {proxy.host}",
+                next=Run("check"),
+            )
+    successors = ({old.name: new} if old else {}) | {
         primary.name: replica
         for primary, _ in promotions(desired, observed)
         if primary.shard != new.shard
@@ -118,7 +185,7 @@ async def _without_majority(
             "its writes are dropped later",
             hosts=listed(host for host in observed.hosts if host not in observed.facts),
         ),
-        where=joined(". ", costs),
+        where=joined(". ", costs) or new.name,
         next=tr("start these hosts, or see in the cloud's console that they are off"),
     )
     await confirm_risk(approve, deployment.spec, "lost-writes", risk)
@@ -132,6 +199,9 @@ async def _without_majority(
         ]
         if not steps and (watched := _still_watched(now)):
             steps = [promotion_step(now.observed, new, watched)]
+        if not steps and new == unconfirmed_primary(now.desired, now.observed):
+            why = tr("the proxies wait for a majority of the Sentinels")
+            steps = [Step("monitor", "watch-again", "", why=why, args={"primary": new.name})]
         return Round(
             Plan.of(steps), Context(deployment.fleet, now.desired, now.observed, approve, emit, passwords)
         )
@@ -141,7 +211,7 @@ async def _without_majority(
         journal = deployment.journal("promote")
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=ACTIONS)
     others = tuple(node.name for node in successors.values() if node != new)
-    return PromoteResult(new.name, old.name, others=others)
+    return PromoteResult(new.name, old.name if old else None, others=others, confirmed=not old)
 
 
 def _question(desired: Desired, observed: Observed, old: DesiredNode, new: DesiredNode) -> Approval:

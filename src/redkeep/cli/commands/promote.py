@@ -39,11 +39,16 @@ def promote(
         yes=yes,
         applications_ready=yes,
     )
-    show(result, json, _text)
+    show(result, json, lambda result: "\n".join([_text(result), *result.unchecked]))
     return 0
 
 
 def _text(result: PromoteResult) -> str:
+    if result.confirmed:
+        return tr(
+            "{primary} stays the primary, and the proxies may use it without a majority",
+            primary=result.primary,
+        )
     if result.replaced is None:
         return tr("nothing to do: {primary} is the primary already", primary=result.primary)
     lines = [

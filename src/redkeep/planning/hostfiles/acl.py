@@ -258,13 +258,14 @@ def sentinel_users(
 
 
 def endpoint_rule(*, sentinel: bool) -> str:
-    return "+sentinel|get-master-addr-by-name" if sentinel else "+role"
+    return "+sentinel|get-master-addr-by-name +sentinel|master" if sentinel else "+role"
 
 
 def is_endpoint_user(line: str) -> bool:
     """Whether a line of ACL LIST is the proxies' user, and not one of that name that the operator has made."""
     granted = {word for word in line.split() if word.startswith(("+", "~", "%"))}
-    return line.split()[1] == ENDPOINT and granted in ({endpoint_rule(sentinel=s)} for s in (True, False))
+    granted.discard("+sentinel|master")  # Redkeep 0.3 did not grant it
+    return line.split()[1] == ENDPOINT and granted in ({"+sentinel|get-master-addr-by-name"}, {"+role"})
 
 
 def aclfile(lines: Iterable[str]) -> str:

@@ -3,7 +3,7 @@
 The proxy asks each Sentinel for the primary and each server for its role, and keeps the answers in variables. The
 frontend ``judge`` chooses the primary from them, and the listener ``redis`` uses only that server. With Sentinels,
 that is the server which most of them name, unless it says that it is a replica. A server that does not answer keeps
-its connections: it might only be busy or at ``maxclients``.
+its connections: it might only be busy or at ``maxclients``. ``_votes`` has the exception for ``redkeep promote``.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import hashlib
 import hmac
 from collections.abc import Iterator, Sequence
 from dataclasses import field
+from itertools import product
 
 from redkeep.hostscripts import LAUNCHER
 from redkeep.model.deploymentfile.spec import Spec
@@ -23,6 +24,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ENDPOINT, Secrets, digest, endpoint_rule
 from redkeep.planning.hostfiles.layout import ProxyLayout
 from redkeep.planning.hostfiles.units import DENIED_CALLS, OPEN_FILES
+from redkeep.planning.quorum import ORDERED_EPOCHS
 
 #: At this address and the endpoint's port, the proxy reports its state over HTTP. So it needs no second port.
 STATE_ADDRESS = "127.0.0.2"
@@ -112,6 +114,8 @@ defaults
   default-server inter {400 if self.ca else 100 if nearby else 150}ms rise 1 fall 1"""
         for node in nodes:
             yield self._check(node, tls)
+            if node.sentinel:
+                yield self._epoch_check(node)
         yield "frontend judge\n  mode http\n  bind unix@judge mode 600"
         yield from (f"  http-request {rule}" for rule in self._choice(nodes))
         yield "  http-request set-var(proc.primary) var(txn.primary)"
@@ -168,6 +172,53 @@ backend ask-{node.name}
   tcp-check set-var(proc.{_word(node)}) res.payload(0,0)
   server node unix@{_word(node)} check"""
 
+    def _epoch_check(self, sentinel: DesiredNode) -> str:
+        """Reads the config epoch, its primary, and the number of known Sentinels. The reply has 1 kB, so it is rarer."""
+        word = _word(sentinel)
+
+        def number(name: str) -> str:  # 0 after an error reply; unlike a dot, [^@] matches line ends
+            return f"res.payload(0,0),regsub(^[^@]*{name}[^@]{{3}}[0-9]+[^@]{{2}},0),add(0)"
+
+        return f"""\
+backend epoch-{sentinel.name}
+  option tcp-check
+  tcp-check send "AUTH {ENDPOINT} {self.password}\\r\\nSENTINEL master {self.spec.name}\\r\\n"
+  tcp-check expect rstring "parallel-syncs|\\n-"
+  tcp-check set-var(proc.{word}.entry) res.payload(0,0)
+  tcp-check set-var(proc.{word}.peers) {number("num-other-sentinels")}
+  tcp-check set-var(proc.{word}.epoch) {number("config-epoch")}
+  server node unix@{word} check inter 1s"""
+
+    def _votes(self, servers: Sequence[DesiredNode], sentinels: Sequence[DesiredNode]) -> Iterator[str]:
+        """Yields the rules that set ``txn.SENTINEL`` to the server for which that Sentinel counts.
+
+        If the highest config epoch is from Redkeep (``point_sentinels_to``), its primary is ``txn.ordered``. Sentinels
+        with a lower epoch have missed that, and count for it. ``txn.alone`` is that server too, while its Sentinel has
+        met no majority (``decides_alone`` in ``quorum.py``). So both exceptions end by themselves.
+        """
+        for sentinel, server in product(sentinels, servers):
+            named = _says(sentinel, _in_reply(*server.announced))
+            yield f"set-var(txn.{_word(sentinel)}) str({server.name}) if {named}"
+        if self.old or not sentinels:
+            return
+        words = [_word(sentinel) for sentinel in sentinels]
+        epoch = {word: f"var(proc.{word}.epoch),sub(txn.epoch) -m int" for word in words}
+        yield "set-var(txn.epoch) int(1)"
+        for word in words:
+            yield f"set-var(txn.epoch) var(proc.{word}.epoch) if {{ {epoch[word]} gt 0 }}"
+        is_ordered = f"{{ var(txn.epoch),mod({ORDERED_EPOCHS}) -m int eq 0 }}"
+        for word, server in product(words, servers):
+            address = _in_reply(server.announced.host, "port", server.announced.port)
+            ordered = f'{is_ordered} {{ {epoch[word]} eq 0 }} {{ var(proc.{word}.entry) -m sub "{address}" }}'
+            alone = f"{_is(f'txn.{word}', server.name)} {{ var(proc.{word}.peers) -m int lt {self.spec.quorum - 1} }}"
+            yield f"set-var(txn.ordered) str({server.name}) if {ordered}"
+            yield f"set-var(txn.alone) str({server.name}) if {ordered} {alone}"
+        for word in words:
+            missed = (
+                f"{{ var(txn.ordered) -m found }} {{ var(txn.{word}) -m found }} !{{ {epoch[word]} eq 0 }}"
+            )
+            yield f"set-var(txn.{word}) var(txn.ordered) if {missed}"
+
     def _choice(self, nodes: Sequence[DesiredNode]) -> Iterator[str]:
         """Yields the rules that set ``txn.primary``, or leave it unset."""
         servers, sentinels = [n for n in nodes if not n.sentinel], [n for n in nodes if n.sentinel]
@@ -176,12 +227,12 @@ backend ask-{node.name}
             yield f"set-var(txn.primary) str({OLD_SERVER})"
             return
         yield "set-var(txn.found) int(0)"
+        yield from self._votes(servers, sentinels)
         for server in servers if sentinels and rule != "back" else ():
-            host, port = server.announced
-            named = rf"\n{host}\r\n\${len(str(port))}\r\n{port}\r"
             yield "set-var(txn.votes) int(0)"
             for sentinel in sentinels:
-                yield f"set-var(txn.votes) var(txn.votes),add(1) if {_says(sentinel, named)}"
+                yield f"set-var(txn.votes) var(txn.votes),add(1) if {_is(f'txn.{_word(sentinel)}', server.name)}"
+            yield f"set-var(txn.votes) int({self.spec.quorum}) if {_is('txn.alone', server.name)}"
             chosen = f"{{ var(txn.votes) -m int ge {self.spec.quorum} }}"
             yield f"set-var(txn.found) var(txn.found),add(1) if {chosen}"
             yield f"set-var(txn.primary) str({server.name}) if {chosen}"
@@ -225,6 +276,11 @@ def _target(host: str, port: int) -> str:
 def _word(node: DesiredNode) -> str:
     """The node's name with the characters that HAProxy allows in the name of a variable."""
     return node.name.replace("-", "_").replace(":", ".")
+
+
+def _in_reply(first: str, *others: str | int) -> str:
+    """How these neighbouring elements of an array appear in a reply."""
+    return rf"\n{first}\r" + "".join(rf"\n\${len(str(other))}\r\n{other}\r" for other in others)
 
 
 def _says(node: DesiredNode, text: str) -> str:

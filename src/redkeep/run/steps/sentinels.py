@@ -10,11 +10,11 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.engine import Version
 from redkeep.model.plan import Step
-from redkeep.model.topology import NodeView
+from redkeep.model.topology import Address, NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
-from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH, refusing_peers
+from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH, ORDERED_EPOCHS, refusing_peers
 from redkeep.run.context import Context
 from redkeep.run.waiting import wait_for
 from redkeep.tasks import raise_first_error
@@ -69,6 +69,7 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
         return
     await asyncio.gather(*(_configure(context, node, primary) for node in nodes))
     epoch = max(await asyncio.gather(*(_current_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
+    epoch += -epoch % ORDERED_EPOCHS
     if epoch > MAX_PLAUSIBLE_EPOCH:
         raise EngineError(
             tr(
@@ -80,21 +81,30 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
             next=Run("explain", "sentinel-epoch"),
         )
     ids = await asyncio.gather(*(context.fleet.call(n, "SENTINEL", "MYID") for n in nodes))
-    hellos = []
-    for node, run_id in zip(nodes, ids, strict=True):
-        fields = (*node.announced, replies.text(run_id), epoch, name, *primary.announced, epoch)
-        hellos.append(("PUBLISH", HELLO, ",".join(map(str, fields))))
-    resets = [("SENTINEL", "RESET", name)] if reset else []
+    senders = {node.announced: replies.text(run_id) for node, run_id in zip(nodes, ids, strict=True)}
+    entries = context.desired.sentinel_entries(context.observed.nodes)
+    # The proxies follow a minority only while it lists no majority: see ``decides_alone``.
+    reset = reset or bool(context.spec.endpoint and len(nodes) < context.spec.quorum)
 
-    async def send_hellos(index: int, node: DesiredNode) -> None:
-        others = hellos[:index] + hellos[index + 1 :]
+    def hello(sender: Address, run_id: str) -> tuple[str, ...]:
+        fields = (*sender, run_id, epoch, name, *primary.announced, epoch)
+        return "PUBLISH", HELLO, ",".join(map(str, fields))
+
+    async def send_hellos(node: DesiredNode) -> None:
+        own_id = senders[node.announced]
+        others = [hello(address, run_id) for address, run_id in senders.items() if run_id != own_id]
+        # A Sentinel lists the sender of each hello as a voter, even itself. So the last Sentinel gets the hello of one
+        # that it lists already, or else its own and a reset.
+        peers = entries[node.name].sentinel_details if node.name in entries else ()
+        known = others or [hello(peer.address, peer.run_id) for peer in peers if peer.run_id != own_id]
         # The reset drops old addresses, which the Sentinel would keep connecting to. It also drops the other
         # Sentinels, which prevents a failover until their next hello. So their hellos follow the reset at once.
+        resets = [("SENTINEL", "RESET", name)] if reset or not known else []
         client = await context.fleet.client(node)
-        first_hello = (others or hellos)[0]  # a single Sentinel gets its own hello message
-        await client.all([first_hello, *resets, *others])
+        await client.all([known[0] if known else hello(node.announced, own_id), *resets, *others])
+        await client.call("SENTINEL", "FLUSHCONFIG")  # a reset alone is not saved
 
-    await asyncio.gather(*(send_hellos(index, node) for index, node in enumerate(nodes)))
+    await asyncio.gather(*map(send_hellos, nodes))
 
 
 async def _current_epoch(context: Context, node: DesiredNode) -> int:
