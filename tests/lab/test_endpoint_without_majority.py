@@ -49,6 +49,7 @@ def follow_advice(site: Site, survivor: str) -> dict:
     return site.run(*promote, "--yes", "--json").ok().json
 
 
+@pytest.mark.safety
 def test_applications_write_after_promote_and_when_the_hosts_return(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:

@@ -122,6 +122,18 @@ def test_a_torn_transaction_costs_no_later_write(node, client, first_start):
     assert any(b"half" in file.read_bytes() for file in node.data.glob("kept/**/*.aof"))
 
 
+def test_a_stop_while_writes_fail_leaves_a_notice(node, client):
+    client.set("larger than the log", "x" * 100_000)
+    until(lambda: not client.info()["aof_buffer_length"])
+    resource.prlimit(node.processes[0].pid, resource.RLIMIT_FSIZE, (command_file(node).stat().st_size,) * 2)
+    assert client.set("acknowledged", 1)
+    until(lambda: client.info()["aof_last_write_status"] == "err")
+    stop(node)
+    node.start_and_wait()
+    assert not client.exists("acknowledged")
+    assert [record["reason"] for record in records(node)] == ["rollback"]
+
+
 def test_status_and_backups_after_a_failed_write(tmp_path):
     with deployed(tmp_path, VALKEY, "standalone", 1, "persistence: rdb+aof\n") as site:
         server = site.admin(site.port)

@@ -30,7 +30,10 @@ from tests.live.gatelab import (
 from tests.live.gatelab import outcomes as outcomes
 from tests.live.test_keep import command_file, has_all, keep, records, wait_for_files, wait_for_link
 
-pytestmark = pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed")
+pytestmark = [
+    pytest.mark.safety,
+    pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed"),
+]
 
 
 def kill_during_fsync(primary: Node, *replicas: Node, tag: str = "") -> list[str]:

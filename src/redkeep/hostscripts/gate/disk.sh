@@ -38,8 +38,8 @@ read_disk() {
         ! aof_is_cut "$boot" || { DISK_CUT=true && return; }
         if [[ $last_persistence != *aof* ]]; then return; fi # the file is a leftover
         # During an fsync, the server acknowledges and replicates writes for up to two seconds before it appends them
-        # (flushAppendOnlyFile in aof.c). So even a killed process can lose writes.
-        if $STOPPED_CLEANLY || synced_every_write || was_idle "${aof[@]}"; then
+        # (flushAppendOnlyFile in aof.c). So even a killed process can lose writes. So can one that stops on a full disk.
+        if synced_every_write || { { $STOPPED_CLEANLY || was_idle "${aof[@]}"; } && ! write_has_failed; }; then
             DISK_COMPLETE=true LOST_NOTHING=true
             [ "$boot" = "$BOOT" ] || STOPPED_AT=$(larger "$NEWEST" "$(stat -c %Y server.log 2>/dev/null || echo 0)")
         elif [ "$boot" = "$BOOT" ]; then
@@ -56,6 +56,8 @@ read_disk() {
         LOST_NOTHING=$(saved_at_stop dump.rdb)
     fi
 }
+
+write_has_failed() { is_marked_suspect || { [ -s kept/current/checked ] && aof_is_suspect; }; }
 
 # synced_every_write: true if the server ran with `appendfsync always`. Our settings change before the running server
 # does, and the gate's user may not ask it: CONFIG GET shows passwords. A change by hand shows after CONFIG REWRITE.
