@@ -24,6 +24,7 @@ mode: sentinel
 replicas: 2
 persistence: rdb+aof
 engine: {source: bundled}
+accept_risk: [lost-writes]
 backup: {to: /mnt/backups, every: 1d}"""
 BASE = "var/lib/redkeep/shop"
 

@@ -2,6 +2,7 @@
 
 import os
 import resource
+import signal
 import subprocess
 
 import pytest
@@ -15,6 +16,7 @@ from tests.live.backup.test_restore_files import deployed
 from tests.live.everykind.engines import DEBIAN, REDIS, REDIS_6_2, VALKEY, upload_writes
 from tests.live.gatelab import APP_PASSWORD, Installed, Lab, start_replication
 from tests.live.servers import until
+from tests.live.site import Site
 from tests.live.test_keep import command_file, keep, records, stop
 
 pytestmark = [pytest.mark.safety, pytest.mark.live]
@@ -163,3 +165,45 @@ def test_status_and_backups_after_a_failed_write(tmp_path):
         upload_writes(site)
         assert site.run("status", "--json").json["problems"] == []
         assert (balance_at(site, before), balance_at(site, after)) == (b"1", b"3")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounts a disk")
+def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
+    site, disk = Site(tmp_path, "standalone", 1, engine=VALKEY.binary), tmp_path / "disk"
+    disk.mkdir()
+
+    def fill():
+        subprocess.run(["mount", "-o", "remount,size=20m", disk], check=True)
+        subprocess.run(["cp", "/dev/zero", disk / "ballast"], check=False)
+
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2g,mode=755", "tmpfs", disk], check=True)
+    try:
+        site.write(f"persistence: rdb+aof\ndata_dir: {disk}\n")
+        site.apply()
+        server, data = site.admin(site.port), disk / f"{site.name}/{site.port}/data"
+        fill()
+        server.set("acknowledged", "x" * 50_000)
+        until(lambda: server.info()["aof_last_write_status"] == "err")
+        site.run("restart", "--yes", "--json").error(4, "would lose writes")
+        os.kill(pid := server.info()["process_id"], signal.SIGKILL)
+        until(lambda: server.info()["process_id"] != pid)
+        (disk / "ballast").unlink()
+        subprocess.run([f"/var/lib/redkeep/{site.name}/bin/keep"], check=True)
+        assert {copy["reason"] for copy in site.run("status", "--json").json["kept"]} == {"rollback"}
+
+        until(lambda: not server.info()["aof_rewrite_in_progress"])
+        server.set("kept", "x" * 50_000)
+        until(lambda: not server.info()["aof_buffer_length"])
+        os.kill(pid := server.info()["process_id"], signal.SIGSTOP)
+        file = max(data.glob("appendonlydir/*.incr.aof"))
+        file.write_bytes(bytes(9) + file.read_bytes())
+        fill()
+        os.kill(pid, signal.SIGKILL)
+        until(
+            lambda: "no room for another copy" in site.run("status", "--json").json["problems"][0], seconds=8
+        )
+        (disk / "ballast").unlink()
+        until(lambda: server.exists("kept"))
+    finally:
+        site.run("destroy", "--yes", "--delete-data")
+        subprocess.run(["umount", "--lazy", disk], check=True)

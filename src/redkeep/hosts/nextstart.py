@@ -31,4 +31,5 @@ def parse_next_start(parts: Mapping[str, list[str]], *, systemd: bool) -> NextSt
         tuple(dict.fromkeys(parts["barred"])),
         frozenset(parts["incomplete"]),
         frozenset(parts["suspect"]),
+        frozenset(parts["full"]),
     )

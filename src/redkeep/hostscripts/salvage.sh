@@ -50,9 +50,9 @@ examine_commands() {
         if [ $verdict = cut ]; then GAPS[i]="damaged 0 $size"; else GAPS[i]=$(gaps_of_part "$i") || exit; fi
         if [ -z "${GAPS[i]}" ]; then continue; fi
         while read -r kind from to; do
+            if [ "$verdict,$kind" = gaps,damaged ]; then verdict='cut' lost=0 time=''; fi
             lost=$((lost + to - from))
             if [ -z "$time" ]; then time=$(time_before "${PARTS[i]}" "$from"); fi
-            if [ "$kind" = damaged ]; then verdict='cut'; fi
         done <<<"${GAPS[i]}"
     done
     VERDICT="$verdict $lost $total $time"

@@ -31,3 +31,5 @@ class NextStart(Value):
     incomplete: frozenset[str] = frozenset()
     #: the folders of running servers whose append-only file was not rewritten after a failed write
     suspect: frozenset[str] = frozenset()
+    #: the folders whose gate waits for room to repair that file
+    awaiting_room: frozenset[str] = frozenset()

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.checkup import number
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import listed
-from redkeep.model.health import WOULD_START, Condition
+from redkeep.model.health import WOULD_START, Condition, Topic
 from redkeep.model.nextstart import NOT_SETTINGS
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
@@ -55,7 +56,7 @@ def next_start_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         for node in nodes:
             if why := refused_lines(node, observed):
                 yield node.step("files", "mend-config", why, unknown=tuple(unknown_settings(node, observed)))
-            if why := _incomplete(node, observed) or _suspect(node, observed):
+            if why := _incomplete(node, observed) or due_rewrite(node, observed):
                 yield node.step("persistence", "restore-aof", why)
 
 
@@ -77,8 +78,18 @@ def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Cond
             if lines := refused_lines(node, observed):
                 stopped = frozenset([node.name]) - observed.views.keys()
                 yield failing(node.name, tr("it cannot start, because {lines}", lines=lines), stopped)
-            if why := _incomplete(node, observed) or _suspect(node, observed):
+            if why := _incomplete(node, observed) or due_rewrite(node, observed):
                 yield failing(node.name, why)
+            if _lacks_room(node, observed):
+                text = tr(
+                    "{node}: its append-only file needs a repair, but the disk of {data} has no room for another copy. "
+                    "Make room there; the host then repairs the file",
+                    node=node.name,
+                    data=node.paths.data,
+                )
+                stopped = frozenset([node.name]) - observed.views.keys()
+                topic: Topic = "writes" if stopped and len(desired.servers) == 1 else "deployment"
+                yield Condition(topic, WOULD_START, "no", text, by_hand=True, stops=stopped)
         if nodes and (why := _barred(facts.next_start.barred)):
             yield failing(host, why, frozenset(n.name for n in nodes) - observed.views.keys())
         for unit, line in facts.next_start.overridden.items() if nodes else ():
@@ -109,13 +120,27 @@ def _incomplete(node: DesiredNode, observed: Observed) -> str:
     return tr("a part of its append-only file was deleted, so a restart would lose its keys")
 
 
-def _suspect(node: DesiredNode, observed: Observed) -> str:
-    """While writes still fail, that is the problem, and a rewrite would not help."""
-    view = observed.views.get(node.name)
-    if view is None or node.paths.name not in observed.facts[node.host].next_start.suspect:
-        return ""
-    if view.info.get("aof_enabled") != "1" or view.info.get("aof_last_write_status") == "err":
+def due_rewrite(node: DesiredNode, observed: Observed) -> str:
+    """Says why the server's append-only file must be rewritten, if that can be done now."""
+    if not _is_suspect(node, observed) or _lacks_room(node, observed):
         return ""
     return tr(
         "a write to its append-only file has failed, so a restart could lose writes until that file is rewritten"
     )
+
+
+def _is_suspect(node: DesiredNode, observed: Observed) -> bool:
+    """While writes still fail, that is the problem, and a rewrite would not help."""
+    view = observed.views.get(node.name)
+    if view is None or node.paths.name not in observed.facts[node.host].next_start.suspect:
+        return False
+    return view.info.get("aof_enabled") == "1" and view.info.get("aof_last_write_status") != "err"
+
+
+def _lacks_room(node: DesiredNode, observed: Observed) -> bool:
+    """Whether a repair of the file waits for disk space. ``can_rewrite`` in keep/rewrite.sh has the same estimate."""
+    facts, view = observed.facts[node.host], observed.views.get(node.name)
+    if view is None:
+        return node.paths.name in facts.next_start.awaiting_room
+    size = min(number(view.info.get(name)) for name in ("aof_current_size", "used_memory_dataset"))
+    return _is_suspect(node, observed) and facts.disk_free <= size * 1.1 + (1 << 20)

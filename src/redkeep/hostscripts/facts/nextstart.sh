@@ -50,3 +50,7 @@ echo @suspect; if [ "$appending" ]; then
     # shellcheck disable=SC2086 # a list of words
     as_user "$SERVER_USER" timeout 5 sh -c "$SUSPECTS" sh "$BASE" $appending
 fi
+echo @full; for f in "$BASE"/[0-9]*/data/gate.full; do
+    n=${f%/data/*}
+    if [ -e "$f" ]; then echo "${n##*/}"; fi
+done

@@ -9,12 +9,17 @@ STARTS_AS=primary SUCCESSOR='' SET_ASIDE=false
 # allow_start WHY: lets the server start, and exits.
 allow_start() {
     log "$*; starting"
-    rm -f gate.waits
+    rm -f gate.waits gate.full
     stop_voter
     keep_snapshot
     forget_folder
     $WAS_PRIMARY || forget_position
-    (keep_files $STARTS_AS) || log "the files in $PWD could not be kept; is the disk full?"
+    if ! (keep_files $STARTS_AS); then
+        log "the files in $PWD could not be kept; is the disk full?"
+        if [[ $STARTS_AS == primary && $PERSISTENCE != none && -e gate.boot && -z $LOAD_ERROR ]] && ! $LOST_NOTHING; then
+            touch kept/current/unrecorded # see record_late in keep/look.sh
+        fi
+    fi
     record_start
     rm -f gate.differs
     remove_leftovers all

@@ -22,6 +22,7 @@
 #   gate.address  the last evidence that this machine is the member (address.sh)
 #   gate.waits    exists while the gate waits for a majority of hosts, or for its address
 #   gate.mended   its time is that of the last repair of the append-only file
+#   gate.full     exists while such a repair waits for room; it is empty, because the disk is full
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)

@@ -19,10 +19,12 @@ mend_aof() {
             if [[ -z ${gaps[i]} || ${gaps[i]} == torn* ]]; then continue; fi # the server cuts a single command itself
             if ! mend_part "${PARTS[i]}" "${gaps[i]}"; then
                 rm -f mended.new
+                touch gate.full
                 refuse_start "${PARTS[i]} has a hole or a torn transaction, and cannot be repaired; is the disk full?"
             fi
         done
     fi
+    if [ -e gate.full ]; then rm -f gate.full; fi
     SECONDS=$began # the limits for peers count only the time of waiting
 }
 

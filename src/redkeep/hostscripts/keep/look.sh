@@ -5,6 +5,7 @@ look() {
     local _
     lock_kept || return
     load_state
+    record_late
     for _ in 1 2 3; do
         # In this order: what INFO and the new links show is never newer than the part of the log that has been read.
         read_info && link_files
@@ -18,6 +19,14 @@ look() {
     remember_sizes
     save_state
     [ "$K_ROLE" = slave ] || ! field_is role master "$INFO" || vouch
+}
+
+# record_late: the primary has started without its last writes, and the disk had room only for an empty file that says so.
+record_late() {
+    local mark=kept/current/unrecorded
+    if [ ! -e $mark ]; then return; fi
+    K_ID='' K_OWN_IDS='' # it must not vouch for the history from before that start
+    if record rollback '' "$(stat -c %Y $mark)" 2>/dev/null; then rm -f $mark; fi
 }
 
 # read_info: sets INFO, and fails with an empty INFO unless the server answers and has loaded its data. Sets REFUSED if

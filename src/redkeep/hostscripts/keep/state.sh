@@ -105,6 +105,8 @@ record() {
     fi
     printf 'format=1\nreason=%s\nfrom=%s\nuntil=%s\nkept=%s\nexpires=%s\nfiles=%s\n%s' "$reason" "$from" "$until" "$now" \
         $((now + KEEP_SECONDS)) "$files" "${FORK-}${K_ERROR:+error=$K_ERROR$'\n'}" >"$folder/record" || return
+    # On a full disk, that printf can succeed. An empty record is still better than none if it keeps files.
+    if [ "$files" = none ] && [ ! -s "$folder/record" ]; then return 1; fi
     sync "$folder/record" 2>/dev/null
     rm -rf "kept/$id" && mv "$folder" "kept/$id" || return
     sync kept 2>/dev/null

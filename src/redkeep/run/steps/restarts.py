@@ -29,6 +29,7 @@ from redkeep.planning.edits.replay import denied_writes
 from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.hostfiles.managedconf import saved_settings
+from redkeep.planning.nextstart import due_rewrite
 from redkeep.planning.provision import changed_files, is_displaced
 from redkeep.planning.upgrade import awaits_engine, program_is_replaced, replaced_files
 from redkeep.run.context import Context
@@ -169,8 +170,15 @@ async def prepare_replay(context: Context, node: DesiredNode) -> None:
     running = observed.views[node.name].config
     if running.get("appendonly") != "yes" or is_displaced(node, observed):
         return
+    view = observed.views[node.name]
+    if view.role == "primary" and view.info.get("aof_last_write_status") == "err":
+        raise RefusedError(
+            tr("{node} would lose writes at a restart: it cannot write its append-only file", node=node.name),
+            where=f"{node.host}: {node.paths.data}",
+            next=tr("it was not stopped. Make room on that disk, and run the command again"),
+        )
     databases = int(node.settings.get("databases", running["databases"]))
-    if databases < int(running["databases"]):
+    if due_rewrite(node, observed) or databases < int(running["databases"]):
         await rewrite_aof(context, node)  # a database that is empty now can have writes in the file
     denied = denied_writes(node.acl, node.engine) - until_rewritten(node, observed)
     if denied and (commands := (await unreplayable(context.fleet, node, databases, denied)).commands):
