@@ -237,9 +237,8 @@ class AofReader:
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
-                is_first = offset > at if state.timestamp else words == selection
-                if is_first and self._transaction_ranges and self._restart is None:
-                    self._restart = offset
+                if offset > at if state.timestamp else words == selection:
+                    self._note_restart(offset)
                 if words[0] == b"SELECT":
                     selection = words
                 self._handle_command(offset, end, words, state.timestamp)
@@ -354,6 +353,10 @@ class AofReader:
             ranges.append((begin, end))
             if ranges is self._pending_ranges and len(ranges) > 1000:
                 self._write_pending()
+
+    def _note_restart(self, offset: int) -> None:
+        if self._transaction_ranges and self._restart is None:
+            self._restart = offset
 
     def _drop_transaction(self) -> None:
         """Discards a transaction without EXEC, but not what a later process has appended to it."""
