@@ -138,6 +138,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
         assert count_missing(cluster.primary_of(shard).port, keys[shard]) == 0, cluster.nodes[shard].journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_cluster_primary_without_persistence_is_replaced(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "none")
@@ -149,6 +150,7 @@ def test_cluster_primary_without_persistence_is_replaced(lab: Lab, installed: In
     assert cluster.primary_of(1) is cluster.nodes[4]
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_cluster_keeps_writes_if_a_replica_crashes_right_after_its_promotion(
     lab: Lab, installed: Installed
@@ -169,6 +171,7 @@ def test_cluster_keeps_writes_if_a_replica_crashes_right_after_its_promotion(
     assert count_missing(cluster.primary_of(0).port, keys) == 0, new.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("rdb",), ("aof",))
 def test_cluster_keeps_writes_if_no_node_has_heard_of_a_promotion(
     lab: Lab, installed: Installed, persistence: Persistence
@@ -189,6 +192,7 @@ def test_cluster_keeps_writes_if_no_node_has_heard_of_a_promotion(
     assert count_missing(cluster.primary_of(0).port, keys) == 0, new.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
@@ -241,6 +245,7 @@ def test_cluster_primary_restarts_at_once_after_a_clean_shutdown(lab: Lab, insta
     assert count_missing(cluster.primary_of(0).port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("rdb",), ("none",))
 def test_cluster_recovers_from_a_total_power_cut(
     lab: Lab, installed: Installed, persistence: Persistence
@@ -260,6 +265,7 @@ def test_cluster_recovers_from_a_total_power_cut(
     assert count_missing(cluster.primary_of(2).port, keys) == (0 if persistence == "rdb" else WRITES)
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_cluster_primary_that_was_replaced_erases_no_writes(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
@@ -272,6 +278,7 @@ def test_cluster_primary_that_was_replaced_erases_no_writes(lab: Lab, installed:
     assert count_missing(cluster.nodes[3].port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("rdb",), ("aof",))
 def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
     lab: Lab, installed: Installed, persistence: Persistence
@@ -320,6 +327,7 @@ def test_sentinel_primary_waits_for_the_failover_after_a_crash(
     assert (old.data / "node.conf").read_text().count("replicaof") == 1
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, installed: Installed) -> None:
     """Regression: a returning primary stayed writable for 10 s, and lost the writes it acknowledged."""
@@ -335,6 +343,7 @@ def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, install
     assert count_missing(deployment.primary().port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, installed: Installed) -> None:
     """The switchover was killed while no server was a primary. Without the gate, the Sentinels would promote the only
@@ -435,6 +444,7 @@ def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed
     assert count_missing(deployment.nodes[0].port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_sentinel_deployment_recovers_from_a_total_power_cut(lab: Lab, installed: Installed) -> None:
     deployment = Sentinels.create(lab, installed, "rdb")
@@ -452,6 +462,7 @@ def test_sentinel_deployment_recovers_from_a_total_power_cut(lab: Lab, installed
     assert count_missing(deployment.primary().port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_primary_follows_a_server_that_is_elected_just_after_its_start(
     lab: Lab, installed: Installed
@@ -466,6 +477,7 @@ def test_primary_follows_a_server_that_is_elected_just_after_its_start(
     assert info(old.port)["role"] == "slave"
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: Installed) -> None:
     deployment = Sentinels.create(lab, installed, "rdb")
@@ -486,6 +498,7 @@ def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: I
     assert count_missing(deployment.primary().port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(("aof",), ("rdb",))
 def test_sentinel_primary_waits_while_the_other_hosts_are_down(
     lab: Lab, installed: Installed, persistence: Persistence
@@ -526,6 +539,7 @@ def test_sentinel_primary_with_an_old_password_does_not_start(lab: Lab, installe
     assert "refuse this node's password" in old.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_sentinel_primary_with_all_writes_restarts_without_its_peers(lab: Lab, installed: Installed) -> None:
     """The server was the primary until the crash, and has every write."""
@@ -561,6 +575,7 @@ def test_plain_primary_copies_newer_writes_from_its_replica_after_a_crash(
     assert f"replicaof {HOST} {primary.port}" in (replica.data / "node.conf").read_text()
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_plain_primary_keeps_writes_if_it_crashes_repeatedly_while_copying_them(
     lab: Lab, installed: Installed
@@ -579,6 +594,7 @@ def test_plain_primary_keeps_writes_if_it_crashes_repeatedly_while_copying_them(
     until(lambda: info(replica.port)["master_link_status"] == "up")
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
     primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
@@ -592,6 +608,7 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
     assert count_missing(primary.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_that_was_unreachable_is_made_read_only(lab: Lab, installed: Installed) -> None:
     """The operator promoted the replica. Regression: both servers accepted writes until the next apply."""
@@ -611,6 +628,7 @@ def test_plain_primary_that_was_unreachable_is_made_read_only(lab: Lab, installe
     assert not (new.data / "gate.fences").exists(), "the old primary may be promoted again later"
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
     lab: Lab, installed: Installed
@@ -660,6 +678,7 @@ def test_plain_primary_restored_from_an_older_copy_gets_newer_writes_back(
     assert count_missing(primary.port, keys) == 0, primary.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     lab: Lab, installed: Installed
@@ -717,6 +736,7 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     assert count_missing(primary.port, keys) == 0, primary.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
     lab: Lab, installed: Installed
@@ -733,6 +753,7 @@ def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
     until(lambda: info(replica.port)["master_link_status"] == "up")
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, installed: Installed) -> None:
     """Regression: the old primary took over the new primary's replica, and became a second primary."""
@@ -752,6 +773,7 @@ def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, instal
     assert count_missing(old.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_that_returns_late_does_not_fence_the_current_primary(
     lab: Lab, installed: Installed
@@ -774,6 +796,7 @@ def test_plain_primary_that_returns_late_does_not_fence_the_current_primary(
     assert info(replica.port)["master_port"] == str(current.port)
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_plain_primary_with_a_full_disk_does_not_start(lab: Lab, installed: Installed) -> None:
     """Regression: node.conf was replaced by an empty file, so the primary served old data and overwrote its replica."""
@@ -787,6 +810,7 @@ def test_plain_primary_with_a_full_disk_does_not_start(lab: Lab, installed: Inst
     assert (primary.data / "node.conf").read_text() == node_conf
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
     lab: Lab, installed: Installed
@@ -804,6 +828,7 @@ def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
     assert info(old.port)["role"] == "slave", old.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
     """The switchover was interrupted before it rewrote node.conf, so the new primary's file still has ``replicaof``."""
@@ -822,6 +847,7 @@ def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, install
     assert count_missing(new.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_with_an_incomplete_first_aof_erases_no_writes(lab: Lab, installed: Installed) -> None:
     """A replica writes its append-only file after its first sync, and is promoted and killed meanwhile.
@@ -847,6 +873,7 @@ def test_plain_primary_with_an_incomplete_first_aof_erases_no_writes(lab: Lab, i
     assert count_missing(old.port, keys) == 0, new.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, installed: Installed) -> None:
     """Regression: the server stopped before it had written the append-only file, and started empty."""
@@ -864,6 +891,7 @@ def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, ins
         node.kill()
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
     lab: Lab, installed: Installed
@@ -911,6 +939,7 @@ def test_plain_failover_is_aborted_even_if_the_primary_is_slow(lab: Lab, install
     assert info(old.port)["role"] == "master"
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed: Installed) -> None:
     """The replica dies after the old primary starts replicating from it, but before its promotion.
@@ -931,6 +960,7 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
     assert count_missing(primary.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed: Installed) -> None:
     """The replica's link broke before the primary's last snapshot, so promoting the replica would lose data."""
@@ -945,6 +975,7 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
     assert call(primary.port, "GET", "newer") == "1"
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_append_only_file_is_not_trusted_after_a_power_cut(lab: Lab, installed: Installed) -> None:
     primary, _replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
@@ -967,6 +998,7 @@ def test_append_only_file_is_not_trusted_after_a_power_cut(lab: Lab, installed: 
     assert "no replica is ahead" in primary.journal
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_append_only_file_is_trusted_after_a_clean_shutdown_and_a_reboot(
     lab: Lab, installed: Installed

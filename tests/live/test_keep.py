@@ -119,6 +119,7 @@ def test_cluster_replica_replaces_a_primary_with_a_damaged_file_after_a_power_cu
     assert ("Bad file format" in record.get("error", "")) == (damage == "garbage")
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_zeros_at_the_end_of_the_only_copy_do_not_keep_the_server_down(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "aof")
@@ -134,6 +135,7 @@ def test_zeros_at_the_end_of_the_only_copy_do_not_keep_the_server_down(lab, inst
     assert [record["reason"] for record in records(node)] == ["rollback"]
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_manifest_that_lost_its_last_line_hides_no_writes(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "aof")
@@ -156,6 +158,7 @@ def test_primary_whose_first_start_failed_has_lost_nothing(lab, installed):
     assert records(node) == []
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
@@ -175,6 +178,7 @@ def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, install
     assert [r["reason"] for r in records(primary)] == ["rollback"]
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_file_that_was_cut_after_a_clean_shutdown_is_not_trusted(lab, installed):
     primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
@@ -219,6 +223,7 @@ def test_former_primary_keeps_the_writes_that_it_accepted_alone(lab, installed):
     assert int(record["from"]) <= begin <= end <= int(record["until"]) + 1
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_running_primary_that_is_made_a_replica_keeps_its_writes(lab, installed):
     """As after a partition: no server restarts."""
@@ -265,6 +270,7 @@ def test_restarts_and_switchovers_that_lose_nothing_leave_no_record(lab, install
     assert count_missing(replica.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_replica_that_cannot_load_its_file_copies_its_primary(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
@@ -277,6 +283,7 @@ def test_replica_that_cannot_load_its_file_copies_its_primary(lab, installed):
     assert records(replica) == []
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_return_to_a_snapshot_is_recorded_and_the_record_expires(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "rdb")
@@ -294,6 +301,7 @@ def test_return_to_a_snapshot_is_recorded_and_the_record_expires(lab, installed)
     assert records(node) == []
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_primary_accepts_no_write_until_the_sentinels_see_it(lab, installed):
     """An election that begins as the primary starts must not meet a primary that accepts writes."""
@@ -345,6 +353,7 @@ def test_replica_that_missed_the_election_is_promoted_without_a_long_wait(lab, i
     assert count_missing(new.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_snapshot_is_kept_if_the_append_only_file_was_switched_off_by_hand(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "rdb+aof")
@@ -387,6 +396,7 @@ def test_plain_primary_with_a_damaged_file_copies_its_replica_after_a_power_cut(
     assert count_missing(primary.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_plain_primary_does_not_take_its_role_back_from_a_promoted_replica(lab, installed):
     old, new = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
@@ -403,6 +413,7 @@ def test_plain_primary_does_not_take_its_role_back_from_a_promoted_replica(lab, 
     assert info(new.port)["role"] == "master"
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_plain_primary_takes_its_role_back_if_both_servers_follow_each_other(lab, installed):
     old, other = start_replication(lab, installed, "rdb", query_seconds=20)
@@ -414,6 +425,7 @@ def test_plain_primary_takes_its_role_back_if_both_servers_follow_each_other(lab
     assert count_missing(old.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines()
 def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed):
     primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
@@ -447,6 +459,7 @@ def test_cluster_primary_is_not_replaced_just_after_its_return(lab, installed):
     assert count_missing(primary.port, keys) == 0
 
 
+@pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
 def test_the_period_does_not_end_at_the_last_look_that_a_full_disk_has_stored(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "rdb")

@@ -44,6 +44,7 @@ async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
     assert free.acl_lines == held.acl_lines == (f"{users}:user exporter on nopass ~* +info",)
 
 
+@pytest.mark.quick
 async def test_lost_lock_cancels_the_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.1)
     with pytest.raises(LockedError) as lost:

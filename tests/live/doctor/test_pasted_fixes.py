@@ -204,6 +204,7 @@ def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, t
     in_public_network(body)
 
 
+@pytest.mark.safety("valkey*")
 def test_crash_right_after_the_appendonly_fix_loses_no_keys(binary: Binary, tmp_path: Path) -> None:
     """The first append-only file takes seconds to write. A restart with ``appendonly yes`` before then loses all keys."""
     supervised_binary = supervised(binary, tmp_path)

@@ -154,6 +154,7 @@ def test_scripts_write_again_after_a_killed_cut_over(empty: Site, version: str, 
         migrate(empty, "--cancel")
 
 
+@pytest.mark.safety("copied")
 @pytest.mark.parametrize("config", [NO_PSYNC, ""], ids=["copied", "replicated"])
 def test_finish_notices_writes_after_the_old_server_lost_its_fence(
     empty: Site, config: str, tmp_path: Path
