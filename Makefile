@@ -67,7 +67,7 @@ check: install
 	$(BIN)/lint-imports
 	$(BIN)/python .ci/shellcheck.py
 
-# The three tiers: tests/tiers.py. Six files run at a time, also on two cores, because many tests wait for a failover.
+# The three tiers: tests/tiers.py. Several files run at a time, also on two cores, because many tests wait for a failover.
 BEGAN := $(shell date +%s)
 TIER = $(BIN)/pytest -q -n 6 --dist loadfile --no-loadscope-reorder --durations=10 --began=$(BEGAN)
 

@@ -192,13 +192,14 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         assert {copy["reason"] for copy in site.run("status", "--json").json["kept"]} == {"rollback"}
 
         until(lambda: not server.info()["aof_rewrite_in_progress"])
-        server.set("kept", "x" * 50_000)
+        rewrite(server)
+        server.set("kept", "x" * 500_000)
         until(lambda: not server.info()["aof_buffer_length"])
-        os.kill(pid := server.info()["process_id"], signal.SIGSTOP)
-        file = max(data.glob("appendonlydir/*.incr.aof"))
-        file.write_bytes(bytes(9) + file.read_bytes())
         fill()
-        os.kill(pid, signal.SIGKILL)
+        fail_a_write(server, data)  # within the last block of the file
+        site.run("restart", "--yes", "--json").error(4, "would lose writes")
+        os.kill(server.info()["process_id"], signal.SIGKILL)
+        until((data / "gate.full").exists)
         until(
             lambda: "no room for another copy" in site.run("status", "--json").json["problems"][0], seconds=8
         )

@@ -80,7 +80,7 @@ def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Cond
                 yield failing(node.name, tr("it cannot start, because {lines}", lines=lines), stopped)
             if why := _incomplete(node, observed) or due_rewrite(node, observed):
                 yield failing(node.name, why)
-            if _lacks_room(node, observed):
+            if repair_lacks_room(node, observed):
                 text = tr(
                     "{node}: its append-only file needs a repair, but the disk of {data} has no room for another copy. "
                     "Make room there; the host then repairs the file",
@@ -122,7 +122,7 @@ def _incomplete(node: DesiredNode, observed: Observed) -> str:
 
 def due_rewrite(node: DesiredNode, observed: Observed) -> str:
     """Says why the server's append-only file must be rewritten, if that can be done now."""
-    if not _is_suspect(node, observed) or _lacks_room(node, observed):
+    if not _is_suspect(node, observed) or repair_lacks_room(node, observed):
         return ""
     return tr(
         "a write to its append-only file has failed, so a restart could lose writes until that file is rewritten"
@@ -137,7 +137,7 @@ def _is_suspect(node: DesiredNode, observed: Observed) -> bool:
     return view.info.get("aof_enabled") == "1" and view.info.get("aof_last_write_status") != "err"
 
 
-def _lacks_room(node: DesiredNode, observed: Observed) -> bool:
+def repair_lacks_room(node: DesiredNode, observed: Observed) -> bool:
     """Whether a repair of the file waits for disk space. ``can_rewrite`` in keep/rewrite.sh has the same estimate."""
     facts, view = observed.facts[node.host], observed.views.get(node.name)
     if view is None:

@@ -29,7 +29,7 @@ from redkeep.planning.edits.replay import denied_writes
 from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.hostfiles.managedconf import saved_settings
-from redkeep.planning.nextstart import due_rewrite
+from redkeep.planning.nextstart import due_rewrite, repair_lacks_room
 from redkeep.planning.provision import changed_files, is_displaced
 from redkeep.planning.upgrade import awaits_engine, program_is_replaced, replaced_files
 from redkeep.run.context import Context
@@ -171,7 +171,9 @@ async def prepare_replay(context: Context, node: DesiredNode) -> None:
     if running.get("appendonly") != "yes" or is_displaced(node, observed):
         return
     view = observed.views[node.name]
-    if view.role == "primary" and view.info.get("aof_last_write_status") == "err":
+    if view.role == "primary" and (
+        view.info.get("aof_last_write_status") == "err" or repair_lacks_room(node, observed)
+    ):
         raise RefusedError(
             tr("{node} would lose writes at a restart: it cannot write its append-only file", node=node.name),
             where=f"{node.host}: {node.paths.data}",
