@@ -40,7 +40,6 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any
     return folder, *expected
 
 
-@pytest.mark.quick
 def test_single_rdb_file_is_recovered(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
@@ -64,7 +63,6 @@ def test_single_rdb_file_is_recovered(
         assert (work / name).stat().st_uid == os.geteuid()
 
 
-@pytest.mark.quick
 def test_multi_part_append_only_file_is_recovered(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:

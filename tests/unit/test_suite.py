@@ -69,6 +69,7 @@ def test_labs_that_start_together_leave_each_others_directory_alone(tmp_path):
 def test_a_run_continues_with_the_tests_that_have_not_passed(root, tmp_path):
     file = tmp_path / "test_two.py"
     command = [sys.executable, "-m", "pytest", "-p", "tests.progress", f"--continue={tmp_path}", file]
+    command += ["--rootdir", tmp_path]  # else its cache can be in /tmp, and belong to another user
     for body, status, summary in (("assert 0", 1, "1 failed, 1 passed in"), ("pass", 0, "= 1 passed in")):
         file.write_text(f"def test_one(): pass\ndef test_two(): {body}\n")
         result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)

@@ -114,7 +114,9 @@ def _folder(host: Host, facts: HostFacts) -> str:
 async def _newest_on(host: Host, facts: HostFacts) -> tuple[str, Version | None]:
     """Returns the path and version of the newest rclone that runs on the host."""
     paths = f'{shlex.quote(_folder(host, facts))}/bin/rclone /usr/local/bin/rclone "$(command -v rclone)"'
-    result = await host.run(f'for p in {paths}; do echo "$("$p" version 2>/dev/null | head -n 1) $p"; done')
+    result = await host.run(
+        f'for p in {paths}; do echo "$(RCLONE_CONFIG=/dev/null "$p" version 2>/dev/null | head -n 1) $p"; done'
+    )
     found = re.findall(r"^rclone v(\d+\.\d+\S*) (/.*)$", result.stdout, re.MULTILINE)
     version, path = max(((Version.parse(text), path) for text, path in found), default=(None, ""))
     return path, version

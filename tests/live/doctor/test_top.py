@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,7 +15,7 @@ from tests.live.servers import Binary, Server, free_port, running, until
 from tests.ports import free_block
 from tests.terminal import at_terminal
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")]
+pytestmark = pytest.mark.live
 
 #: A name that would clear a terminal, and is too long for it.
 HOT = "hot:\x1b[2J[bold]商品" + "x" * 90

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -16,7 +17,7 @@ import pytest
 
 from redkeep.model.finding import Finding
 from tests.live.doctor.diagnosis import doctor
-from tests.live.servers import Server, until
+from tests.live.servers import Server, downloaded, until
 
 
 @contextmanager
@@ -31,7 +32,8 @@ def program(*command: str) -> Iterator[None]:
 
 def repeating(server: Server, *command: str, pause: float = 0.0):
     """One connection that sends the command again and again."""
-    return program("redis-cli", "-p", str(server.port), "-r", "-1", "-i", str(pause), *command)
+    cli = shutil.which("redis-cli") or downloaded("valkey").removesuffix("server") + "cli"
+    return program(cli, "-p", str(server.port), "-r", "-1", "-i", str(pause), *command)
 
 
 def flooding(server: Server, *command: str, options: str = "-c 2 -P 16"):

@@ -14,6 +14,7 @@ from tests.live.everykind.engines import BUILDS, Build, server
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
+@pytest.mark.quick("valkey-9.1-*")
 @pytest.mark.parametrize("kind", ["rdb", "aof"])
 @pytest.mark.parametrize("build", BUILDS, ids=str)
 def test_files_of_a_dead_server(build: Build, kind: str, tmp_path: Path) -> None:

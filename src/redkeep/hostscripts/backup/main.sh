@@ -74,7 +74,7 @@ BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 # shellcheck source=/dev/null
 [ ! -e "$BASE/backup/credentials" ] || . "$BASE/backup/${CREDENTIALS:-credentials}"
 [ "${1-}" != flushes ] || RCLONE_CONFIG_BACKUP_PASSWORD=unused
-: "${RCLONE_CONFIG_BACKUP_PASSWORD:=$(printf '%s' "$BACKUP_KEY" | "$RCLONE" obscure -)}"
+: "${RCLONE_CONFIG_BACKUP_PASSWORD:=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -)}"
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
 case ${1-} in
