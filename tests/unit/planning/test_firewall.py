@@ -189,6 +189,7 @@ def test_no_firewall_without_allow_from_or_nodes() -> None:
     assert firewall_of(h2_unused, "h2") == ""
 
 
+@pytest.mark.hosts
 @pytest.mark.skipif(
     not shutil.which("nft") or os.geteuid() != 0, reason="needs nft (package nftables) and root"
 )
