@@ -2,6 +2,7 @@
 
 import os
 import resource
+import shutil
 import signal
 import subprocess
 
@@ -18,6 +19,7 @@ from tests.live.gatelab import APP_PASSWORD, Installed, Lab, start_replication
 from tests.live.servers import until
 from tests.live.site import Site
 from tests.live.test_keep import command_file, keep, records, stop
+from tests.releases.released import WITH_UPDATE, Released, start
 
 pytestmark = [pytest.mark.safety, pytest.mark.live]
 
@@ -124,6 +126,23 @@ def test_a_torn_transaction_costs_no_later_write(node, client, first_start):
     assert any(b"half" in file.read_bytes() for file in node.data.glob("kept/**/*.aof"))
 
 
+@pytest.mark.parametrize("node", [VALKEY], indirect=True, ids=str)
+def test_files_from_the_store_are_mended_before_they_fill_a_lost_shard(node, client):
+    rewrite(client)
+    file = fail_a_write(client, node.data)
+    write_keys(client, "behind")
+    client.pipeline().set("half", 1).set("other half", 1).execute()
+    node.kill(signal.SIGTERM)
+    os.truncate(file, file.read_bytes().rindex(b"other half"))
+    shutil.rmtree(node.data / "kept")
+    for leftover in (*node.data.glob("gate.*"), node.data / "server.log", node.data / "dump.rdb"):
+        leftover.unlink(missing_ok=True)
+    (node.data / ".redkeep-refill").touch()
+    os.renames(file.parent, node.data / ".redkeep-staged/appendonlydir")
+    node.start_and_wait()
+    assert (len(client.keys("behind*")), client.get("half")) == (20, None)
+
+
 def test_a_stop_while_writes_fail_leaves_a_notice(node, client):
     client.set("larger than the log", "x" * 100_000)
     until(lambda: not client.info()["aof_buffer_length"])
@@ -167,6 +186,27 @@ def test_status_and_backups_after_a_failed_write(tmp_path):
         assert (balance_at(site, before), balance_at(site, after)) == (b"1", b"3")
 
 
+def test_the_writes_behind_a_hole_that_a_release_has_stored_are_restored(tmp_path):
+    site = Site(tmp_path, "standalone", 1, engine=VALKEY.binary)
+    site.write(f"backup: {{to: '{tmp_path}/store', every: 7d}}\npersistence: rdb+aof\n")
+    try:
+        Released.like(site.run, WITH_UPDATE)("apply", "--yes").ok()
+        server = site.admin(site.port)
+        rewrite(server)
+        upload_writes(site)
+        server.set("balance", 1)
+        file = fail_a_write(server, tmp_path / server.config_get("dir")["dir"])
+        server.set("balance", 2)
+        behind = settled_second()
+        upload_writes(site)
+        assert any(tmp_path.glob(f"store/**/0-{file.stat().st_size}-*")), "the store has the hole"
+        server.set("balance", 3)
+        site.apply()
+        assert balance_at(site, behind) == b"2"
+    finally:
+        site.destroy()
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a disk")
 def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
     site, disk = Site(tmp_path, "standalone", 1, engine=VALKEY.binary), tmp_path / "disk"
@@ -184,6 +224,7 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         fill()
         server.set("acknowledged", "x" * 50_000)
         until(lambda: server.info()["aof_last_write_status"] == "err")
+        assert "Make room" in site.run("status", "--json").json["problems"][0]
         site.run("restart", "--yes", "--json").error(4, "would lose writes")
         os.kill(pid := server.info()["process_id"], signal.SIGKILL)
         until(lambda: server.info()["process_id"] != pid)
@@ -203,8 +244,27 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         until(
             lambda: "no room for another copy" in site.run("status", "--json").json["problems"][0], seconds=8
         )
-        (disk / "ballast").unlink()
+        with start(site.run, "apply", "--yes", "--json") as apply:
+            assert any("needs a repair" in line for line in apply.stderr)
+            (disk / "ballast").unlink()
+            apply.communicate()
         until(lambda: server.exists("kept"))
     finally:
         site.run("destroy", "--yes", "--delete-data")
         subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+@pytest.mark.hosts
+def test_a_primary_that_cannot_write_its_file_is_not_said_to_refuse_the_sentinels(tmp_path):
+    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\npersistence: rdb+aof\n") as site:
+        server, sentinel = site.admin(site.port), site.admin(site.sentinels[0])
+        site.admin(site.servers[1]).config_set("replica-priority", 0)
+        resource.prlimit(
+            pid := server.info()["process_id"], resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY)
+        )
+        server.set("key", 1)
+        until(lambda: sentinel.sentinel_master(site.name)["is_sdown"])
+        problems = site.run("status", "--json").json["problems"]
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+        assert "cannot save to its disk" in problems[0]
+        assert not [text for text in problems if "cannot log in" in text or "cannot see" in text]

@@ -81,15 +81,9 @@ def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Cond
             if why := _incomplete(node, observed) or due_rewrite(node, observed):
                 yield failing(node.name, why)
             if repair_lacks_room(node, observed):
-                text = tr(
-                    "{node}: its append-only file needs a repair, but the disk of {data} has no room for another copy. "
-                    "Make room there; the host then repairs the file",
-                    node=node.name,
-                    data=node.paths.data,
-                )
                 stopped = frozenset([node.name]) - observed.views.keys()
                 topic: Topic = "writes" if stopped and len(desired.servers) == 1 else "deployment"
-                yield Condition(topic, WOULD_START, "no", text, by_hand=True, stops=stopped)
+                yield Condition(topic, WOULD_START, "no", room_request(node), by_hand=True, stops=stopped)
         if nodes and (why := _barred(facts.next_start.barred)):
             yield failing(host, why, frozenset(n.name for n in nodes) - observed.views.keys())
         for unit, line in facts.next_start.overridden.items() if nodes else ():
@@ -144,3 +138,12 @@ def repair_lacks_room(node: DesiredNode, observed: Observed) -> bool:
         return node.paths.name in facts.next_start.awaiting_room
     size = min(number(view.info.get(name)) for name in ("aof_current_size", "used_memory_dataset"))
     return _is_suspect(node, observed) and facts.disk_free <= size * 1.1 + (1 << 20)
+
+
+def room_request(node: DesiredNode) -> str:
+    return tr(
+        "{node}: its append-only file needs a repair, but the disk of {data} has no room for another copy. "
+        "Make room there; the host then repairs the file",
+        node=node.name,
+        data=node.paths.data,
+    )

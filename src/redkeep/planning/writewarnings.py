@@ -23,6 +23,8 @@ class WriteWarning(NamedTuple):
     text: str
     #: The text for a server that answers OOM although its memory is just below the limit, as it is between requests.
     if_out_of_memory: str = ""
+    #: the servers that cannot save because of this full disk
+    stops: frozenset[str] = frozenset()
 
 
 def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
@@ -30,7 +32,8 @@ def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
         if view.role == "primary":
             yield from server_warnings(name, view)
     for host, facts in observed.facts.items():
-        used = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
+        views = {name: view for name, view in observed.views.items() if host_of(name) == host}
+        used = sum(view.memory for view in views.values())
         if facts.disk_free < used:
             text = tr(
                 "{host}: {disk_free} of free disk space; a snapshot can need {used}. Make room there",
@@ -38,7 +41,7 @@ def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
                 disk_free=human(facts.disk_free),
                 used=human(used),
             )
-            yield WriteWarning(False, text)
+            yield WriteWarning(False, text, stops=frozenset(n for n in views if failed_saves(views[n])))
 
 
 def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:

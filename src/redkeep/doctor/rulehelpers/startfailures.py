@@ -324,7 +324,7 @@ def _known_causes() -> tuple[tuple[str, str, MakeCommands | None], ...]:
             _repair_aof,
         ),
         (
-            r".*No space left on device.*",
+            r".*(?:No space left on device|cannot be repaired; is the disk full).*",  # also gate/mend.sh
             tr("its disk is full. Free some space (df -h; du -xah / | sort -h | tail), then:"),
             None,
         ),

@@ -14,9 +14,13 @@ from redkeep.model.health import (
     MIGRATION_IN_ORDER,
     NODES_ANSWER,
     NOT_REPLACED,
+    SERVERS_SAVE,
     TOPICS,
     Condition,
 )
+
+#: These follow from any other problem that stops the same nodes.
+_HAVE_A_REASON = (NODES_ANSWER, SERVERS_SAVE)
 
 
 def by_cause(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
@@ -31,8 +35,8 @@ def by_cause(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
     first = next(iter(stopping or [c for c in problems if c.name == MATCHES_FILE and c.answer == "no"]), None)
 
     def cause_of(problem: Condition) -> Condition | None:
-        if problem.name == NODES_ANSWER:
-            return _reason_of_silence(problem, stopping)
+        if problem.name in _HAVE_A_REASON:
+            return _reason_of(problem, stopping)
         is_effect = _is_symptom(problem) or bool(problem.follows and stopping)
         return first if is_effect and not problem.stops else None
 
@@ -47,9 +51,9 @@ def by_cause(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
     return (*result, *(c for c in ordered if c not in problems))
 
 
-def _reason_of_silence(silent: Condition, stopping: Sequence[Condition]) -> Condition | None:
-    reasons = [c for c in stopping if c.name != NODES_ANSWER and c.stops & silent.stops]
-    return reasons[0] if reasons and silent.stops <= {node for c in reasons for node in c.stops} else None
+def _reason_of(effect: Condition, stopping: Sequence[Condition]) -> Condition | None:
+    reasons = [c for c in stopping if c.name not in _HAVE_A_REASON and c.stops & effect.stops]
+    return reasons[0] if reasons and effect.stops <= {node for c in reasons for node in c.stops} else None
 
 
 def _is_symptom(problem: Condition) -> bool:
@@ -74,6 +78,7 @@ def _urgency(condition: Condition) -> tuple[int, ...]:
         condition.name != MACHINES_ARE_MEMBERS,
         not condition.stops,
         condition.name == NODES_ANSWER,
+        condition.name == SERVERS_SAVE,
         bool(condition.stops) and condition.answer != "unknown",  # a host that is off comes before a process
         TOPICS.index(condition.topic),
     )

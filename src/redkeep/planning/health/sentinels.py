@@ -13,6 +13,7 @@ from redkeep.model.topology import Observed, SentinelEntry
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import ENOUGH_SENTINELS, failover_conditions, refusing_peers
+from redkeep.planning.writewarnings import failed_saves
 
 #: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
 Logins = Mapping[tuple[str, str], bool]
@@ -66,7 +67,9 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         up += [] if entry.flags & {"s_down", "o_down"} else [entry.address]
         return {*sentinels, *(n.name for n in servers)} - {node.name for a in up if (node := desired.at(a))}
 
-    unseen = {name: not_seen(entry) - {name} for name, entry in entries.items()}
+    # These answer PING with MISCONF. ``data.py`` and ``writes.py`` report that.
+    not_saving = {n.name for n in servers if failed_saves(observed.views[n.name])}
+    unseen = {name: not_seen(entry) - {name} - not_saving for name, entry in entries.items()}
     pairs = [(sentinel, server.name) for sentinel in entries for server in servers]
     # A Sentinel does not try to log in to a server that it has not discovered yet.
     known = {
@@ -77,7 +80,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         (name, node.name)
         for name, entry in entries.items()
         for address in refusing_peers(entry)
-        if (node := desired.at(address)) and node.name in observed.views
+        if (node := desired.at(address)) and node.name in observed.views.keys() - not_saving
     ]
     title = tr("every Sentinel is logged in to every server")
     yield condition(

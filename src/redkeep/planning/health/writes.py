@@ -92,4 +92,11 @@ def limit_conditions(observed: Observed, known: Iterable[Condition] = ()) -> Ite
     reported = {condition.text for condition in known if condition.text}
     for warning in write_warnings(observed):
         if not warning.refused and warning.if_out_of_memory not in reported:
-            yield Condition("deployment", tr("memory and disks have room"), "no", warning.text, by_hand=True)
+            yield Condition(
+                "deployment",
+                tr("memory and disks have room"),
+                "no",
+                warning.text,
+                by_hand=True,
+                stops=warning.stops,
+            )

@@ -14,6 +14,7 @@ from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Unreachable
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
+from redkeep.planning.nextstart import repair_lacks_room, room_request
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
 from redkeep.planning.takeover import final_switchover
@@ -162,6 +163,9 @@ async def wait_for_checks(
             restart=Run("restart", *announced),
         )
         emit(Note(text))
+    for node in map(state.desired.node, sorted(silent_servers(state))):
+        if repair_lacks_room(node, state.observed):
+            emit(Note(room_request(node)))
     while True:
         checks = await verify(
             deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS, waited=time.monotonic() - began
