@@ -415,6 +415,21 @@ def test_plain_primary_does_not_take_its_role_back_from_a_promoted_replica(lab, 
 
 @pytest.mark.safety("bundled*")
 @on_engines(engines=BUNDLED)
+def test_plain_primary_follows_a_promoted_replica_without_keys_and_keeps_its_files(lab, installed):
+    old, new = start_replication(lab, installed, "aof", query_seconds=20)
+    call(new.port, "REPLICAOF", "NO", "ONE")
+    call(old.port, "SET", "only here", "1")
+    stop(old)
+    new.processes.append(subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder]))
+    until(lambda: (new.data / "gate.fences").exists())
+    old.start_and_wait()
+    assert info(old.port).get("master_port") == str(new.port)
+    wait_for_link(old)
+    assert any(has_all(record, ["only here"]) for record in records(old))
+
+
+@pytest.mark.safety("bundled*")
+@on_engines(engines=BUNDLED)
 def test_plain_primary_takes_its_role_back_if_both_servers_follow_each_other(lab, installed):
     old, other = start_replication(lab, installed, "rdb", query_seconds=20)
     keys = write_confirmed(old.port)

@@ -116,7 +116,7 @@ may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
 # read_peers: reads INFO from all TARGETS, and fences those in gate.fences that are primaries. Adds to INFORMED_HOSTS. Sets:
 #   AHEAD                the replica that is furthest ahead; empty if none is
-#   NEW_PRIMARY          a peer that is a primary with keys or replicas
+#   NEW_PRIMARY          a peer that is a primary with keys or replicas, or that the operator has promoted
 #   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
 #   SILENT               the peers that did not answer, with the reason
 #   ABSENT               not empty if a peer is silent or stopped
@@ -147,7 +147,8 @@ read_peers() {
         elif [ "$(field role "$info")" = master ]; then
             # A node that was just added is a primary too, but it is empty and has no replica. Without Sentinels,
             # nothing else would join two empty primaries.
-            if has_keys "$info" || ! field_is connected_slaves 0 "$info" || [ "$MODE,$EMPTY" = standalone,true ]; then
+            if has_keys "$info" || ! field_is connected_slaves 0 "$info" || [ "$MODE,$EMPTY" = standalone,true ] ||
+                has_script "${TARGETS[i]}" "$(promotion_mark "$info")"; then
                 NEW_PRIMARY=${TARGETS[i]}
             fi
         elif [ "$MODE,$(field master_link_status "$info")" = standalone,up ] &&
