@@ -11,7 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.cli import Redkeep
-from tests.live.servers import Binary
+from tests.live.servers import Binary, until
 from tests.ports import free_block
 
 NO_RETRY = Retry(NoBackoff(), 0)
@@ -130,6 +130,11 @@ class Site:
             # redis-py's own retries go to the address that failed; the next command asks the Sentinels again
             return sentinels.master_for(self.name, retry=NO_RETRY)
         return redis.Redis(port=self.port, password=password, socket_timeout=10)
+
+    def wait_for_replicas(self) -> None:
+        """Waits until all servers have the first one's writes. WAIT covers only the writes of its own connection."""
+        offset = self.admin(self.port).info()["master_repl_offset"]
+        until(lambda: all(self.admin(port).info()["master_repl_offset"] >= offset for port in self.servers))
 
     def roles(self) -> dict[int, str]:
         return {port: self.admin(port).info("replication")["role"] for port in self.servers}

@@ -32,7 +32,7 @@ def deploy(tmp_path):
         site.write(f"replicas: {replicas}\n{settings}")
         site.apply()
         site.app(site.password()).set("before", 1)
-        assert site.admin(site.port).wait(replicas, 30_000) == replicas
+        site.wait_for_replicas()
         return site
 
     yield start

@@ -111,7 +111,7 @@ def test_restarted_replica_of_a_cluster_is_promoted_by_one_command(deploy: Deplo
 def test_standalone_primary_is_replaced_by_one_command(deploy: Deploy) -> None:
     site = deploy("standalone", 3, f"replicas: 2\n{AOF}")
     fill(site)
-    site.admin(site.port).wait(2, 30_000)
+    site.wait_for_replicas()
     switch = Power(site, site.port)
     switch.off()
     new = int(
@@ -288,7 +288,7 @@ def test_apply_starts_the_sentinels_that_must_replace_a_damaged_primary(
 def test_a_replaced_primary_that_returns_alone_is_not_ok(deploy: Deploy) -> None:
     site = deploy("standalone", 2, f"replicas: 1\n{AOF}")
     fill(site)
-    site.admin(site.port).wait(1, 30_000)
+    site.wait_for_replicas()
     old, new = (Power(site, port) for port in site.servers)
     old.off()
     site.run("promote", f"local:{site.port + 1}", "--yes").ok()

@@ -318,7 +318,7 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
         site.run("backup", "now").ok()
     wrong_key = {"REDKEEP_BACKUP_KEY": "another-key"}
     site.run("backup", "list", env=wrong_key).error(2, "different backup key", "unset REDKEEP_BACKUP_KEY")
-    receipt = next(store.bucket.rglob(receipts))
+    receipt = max(store.bucket.rglob(receipts))  # of a large store, only the last files are read again
     content = receipt.read_bytes()
     receipt.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
     result = site.run("backup", "list").ok()
