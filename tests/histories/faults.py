@@ -260,6 +260,15 @@ def delete_folder(world: World, node: str) -> None:
     _quietly(world, chosen, "BGSAVE")
 
 
+@fault(weight=0.5, fits=with_replicas, node="primary replica")
+def delete_files(world: World, node: str) -> None:
+    """The folder stays, so the server can save into it again."""
+    chosen = world.pick(node)
+    world.trouble("delete-folder", "split", told=True)
+    world.place.shell(chosen.host, f"find {world.data_folder(chosen)}/ -mindepth 1 -delete || true")
+    _quietly(world, chosen, "BGSAVE")
+
+
 _SETTINGS = {
     "no-aof": ("appendonly", "no"),
     "no-snapshots": ("save", ""),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 from redkeep.messages import tr
 from redkeep.migrate.sides import Sides
 from redkeep.model.events import Note
@@ -10,6 +12,7 @@ from redkeep.run.observing import current_state
 from redkeep.run.steps.datafolder import leave_deleted_folder
 from redkeep.run.steps.processes import stop
 from redkeep.run.steps.provision import create_folders
+from redkeep.run.steps.replication import open_gate
 
 
 async def recreate_new(sides: Sides) -> None:
@@ -32,5 +35,8 @@ async def _recreate(sides: Sides, node: DesiredNode) -> None:
         await leave_deleted_folder(context, node, is_copy=True)
     await stop(context, node)
     await context.host(node.host).write([node.initial_config], user=context.fleet.layout.user)
-    await sides.run_step(node.step("start", "start", ""))
+    # If a data file is left, the gate waits for the Sentinels, which watch nothing until the cutover.
+    awaits_election = context.desired.sentinels and node.initial_role == "primary"
+    async with open_gate(context, node) if awaits_election else nullcontext():
+        await sides.run_step(node.step("start", "start", ""))
     sides.state = await current_state(sides.deployment, sides.state)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from redkeep.errors import EngineError
 from redkeep.messages import tr
@@ -192,10 +194,17 @@ async def start_anyway(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     # Otherwise the Sentinels would still report the lost primary, and this server would replicate from it.
     await point_sentinels_to(context, node, reset=True)
+    async with open_gate(context, node):
+        await wait_until_ready(context, node)
+
+
+@asynccontextmanager
+async def open_gate(context: Context, node: DesiredNode) -> AsyncIterator[None]:
+    """Within this block, the node's gate lets it start once without waiting."""
     file = shlex.quote(f"{node.paths.data}/start-anyway")
     await context.run_as_server_user(node, f"touch {file}")
     try:
-        await wait_until_ready(context, node)
+        yield
     finally:  # gate/main.sh might have ended before it saw the file
         await context.run_as_server_user(node, f"rm -f {file}")
 
