@@ -109,6 +109,28 @@ def test_the_last_host_has_the_primary_and_the_proxy_cannot_be_reached(
     write(site)
 
 
+def test_promote_judges_by_the_proxy(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    lab = fresh_lab([*SERVERS, HOST])
+    site = Site.at(lab, tmp_path)
+    survivor, gone = deploy(site)
+    promote = ["promote", f"{survivor}:6379", "--yes", "--json"]
+    for host in gone:
+        lab.network.cut_pair(host, survivor)
+        lab.network.cut_pair(host, "cli")
+    until(lambda: "leads to it" in site.run(*promote).text, seconds=90, what="the refusal")
+    assert "slave" in site.run("cli", f"{survivor}:6379", "ROLE").ok().stdout
+    write(site)
+
+    for host in gone:
+        lab.power_cut(host)
+    lab.network.cut_pair(survivor, HOST)
+    until(lambda: not leads_to(site), seconds=60, what="the proxy to stop")
+    site.run(*promote).error(1, "cannot write through every proxy")
+    lab.network.heal_pair(survivor, HOST)
+    site.run(*promote).ok()
+    write(site)
+
+
 def test_applications_write_after_apply_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = Site.at(fresh_lab([*SERVERS, HOST]), tmp_path)
     survivor, gone = deploy(site)
