@@ -123,11 +123,14 @@ aof_is_cut() {
     fi
     $cut || [ "$1" != "$BOOT" ] || return 1
     if [ -s "$last" ]; then
-        stamp=$(tail -c 4M "$last" | grep -aoE '^#TS:[1-9][0-9]{9}' | tail -n 1) stamp=${stamp#*:}
+        stamp=$(last_stamp "$last")
         [ -z "$stamp" ] || [ $((stamp + 5)) -ge "$(stat -c %Y "$last")" ] || cut=true
     fi
     $cut && NEWEST=${stamp:-0}
 }
+
+# last_stamp FILE: prints the time of the last write in this append-only file, if it has timestamps.
+last_stamp() { tail -c 4M "$1" 2>/dev/null | grep -aoE '^#TS:[1-9][0-9]{9}' | tail -n 1 | cut -d : -f 2; }
 
 # aof_is_unfinished: true if the server died while it rewrote its append-only file.
 # A replica rewrites its append-only file after each full sync (Redis, and Valkey before 9). If it dies before the

@@ -56,10 +56,16 @@ keep_files() {
 
 # record_rollback UNTIL: this primary goes on with files that lack its last writes.
 record_rollback() {
-    local from=$NEWEST failed=kept/${K_LAST%%,*}
+    local stamp from=$NEWEST failed=kept/${K_LAST%%,*}
     if [[ $PERSISTENCE == *aof* ]] && ! $EMPTY && ! $DISK_CUT; then
-        # Only the last two seconds before a crash or a power cut are not on the disk. The server still ran at K_AT.
-        from=$(($(larger "$NEWEST" "${K_AT:-0}") - 2))
+        stamp=$(last_stamp "$LAST_COMMANDS")
+        if [ "${stamp:-$from}" -lt "$from" ]; then from=$stamp; fi # each try of a failing write changes the file's time
+        if write_has_failed; then
+            from=${stamp:+$from} # the server has held those writes back ever since
+        else
+            # Only the last two seconds before a crash or a power cut are not on the disk. The server still ran at K_AT.
+            from=$(($(larger "$from" "${K_AT:-0}") - 2))
+        fi
     fi
     if $EMPTY; then # if the files were deleted, the links still have them
         record rollback "$from" "$1" with-files

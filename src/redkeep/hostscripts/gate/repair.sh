@@ -1,15 +1,5 @@
 # ---------------------------------------------------------------- repairs of the append-only file that lose nothing
 
-# last_commands: sets LAST_COMMANDS to the file that the server appends to; empty for Redis 6.
-last_commands() {
-    local word name
-    LAST_COMMANDS=
-    [ -f appendonlydir/appendonly.aof.manifest ] || return
-    while read -r word name _; do
-        [[ $word != file || $name != appendonly.aof.*.incr.aof || $name == */* ]] || LAST_COMMANDS=appendonlydir/$name
-    done <appendonlydir/appendonly.aof.manifest
-}
-
 # repair_aof: sets STRIPPED if bytes were taken out since the last start, also by an earlier run of the gate.
 repair_aof() {
     strip_zeros

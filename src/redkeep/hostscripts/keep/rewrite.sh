@@ -24,10 +24,11 @@ rewrite_if_suspect() {
     while [ "${1-}" = --stopping ] && [ "$SECONDS" -lt "$deadline" ] && is_marked_suspect; do sleep 0.2; done
 }
 
+# mark_suspect: goes by the manifest. A failed rewrite leaves a later file, which the next rewrite uses again.
 mark_suspect() {
     local newest
-    newest=$(printf '%s\n' appendonlydir/appendonly.aof.*.incr.aof | sort -V | tail -n 1)
-    if [ ! -e "$newest" ]; then newest=appendonly.aof; fi
+    last_commands
+    newest=${LAST_COMMANDS:-appendonly.aof}
     if [ ! "$newest" -ef kept/current/suspect ]; then ln -f "$newest" kept/current/suspect; fi
 }
 

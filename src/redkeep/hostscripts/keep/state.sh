@@ -63,6 +63,16 @@ list_files() {
     for file in dump.rdb appendonly.aof appendonlydir/appendonly.aof*; do [ ! -f "$file" ] || FILES+=("$file"); done
 }
 
+# last_commands: sets LAST_COMMANDS to the file that the server appends to; empty for Redis 6.
+last_commands() {
+    local word name
+    LAST_COMMANDS=
+    [ -f appendonlydir/appendonly.aof.manifest ] || return
+    while read -r word name _; do
+        [[ $word != file || $name != appendonly.aof.*.incr.aof || $name == */* ]] || LAST_COMMANDS=appendonlydir/$name
+    done <appendonlydir/appendonly.aof.manifest
+}
+
 # link_files: links the data files into kept/current/next, unless kept/current/files has all of them already.
 link_files() {
     local file changed=false
