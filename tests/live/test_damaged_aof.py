@@ -1,10 +1,12 @@
 """A failed write or a torn transaction costs no later write: not at a restart, and not in the backups."""
 
+import itertools
 import os
 import resource
 import shutil
 import signal
 import subprocess
+import time
 
 import pytest
 import redis
@@ -85,6 +87,20 @@ def test_a_failure_between_two_looks_gets_one_rewrite_without_a_line_in_the_log(
     assert client.info()["aof_rewrites"] == 2
 
 
+@pytest.mark.parametrize("node", [VALKEY], indirect=True, ids=str)
+def test_one_rewrite_is_enough_after_a_rewrite_has_failed(node, client):
+    rewrite(client)
+    file, pid = fail_a_write(client, node.data), node.processes[0].pid
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+    with pytest.raises(redis.ResponseError):
+        client.bgrewriteaof()
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+    keep(node)
+    until(lambda: not file.exists())
+    keep(node)
+    assert not (node.data / "kept/current/suspect").exists()
+
+
 @pytest.mark.parametrize(
     ("node", "by"), [(VALKEY, "gate"), (DEBIAN, "gate"), (VALKEY, "salvage")], indirect=["node"], ids=str
 )
@@ -143,16 +159,19 @@ def test_files_from_the_store_are_mended_before_they_fill_a_lost_shard(node, cli
     assert (len(client.keys("behind*")), client.get("half")) == (20, None)
 
 
-def test_a_stop_while_writes_fail_leaves_a_notice(node, client):
+def test_a_stop_while_writes_fail_leaves_a_notice_from_the_first_failure_on(node, client):
     client.set("larger than the log", "x" * 100_000)
     until(lambda: not client.info()["aof_buffer_length"])
     resource.prlimit(node.processes[0].pid, resource.RLIMIT_FSIZE, (command_file(node).stat().st_size,) * 2)
     assert client.set("acknowledged", 1)
-    until(lambda: client.info()["aof_last_write_status"] == "err")
+    acknowledged = time.time()
+    until(lambda: client.info()["aof_last_write_status"] == "err" and time.time() > acknowledged + 3)
     stop(node)
     node.start_and_wait()
     assert not client.exists("acknowledged")
-    assert [record["reason"] for record in records(node)] == ["rollback"]
+    (record,) = records(node)
+    assert record["reason"] == "rollback"
+    assert int(record["from"] or 0) <= acknowledged <= int(record["until"])
 
 
 def test_status_and_backups_after_a_failed_write(tmp_path):
@@ -225,6 +244,12 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         server.set("acknowledged", "x" * 50_000)
         until(lambda: server.info()["aof_last_write_status"] == "err")
         assert "Make room" in site.run("status", "--json").json["problems"][0]
+        with start(site.run, "apply", "--yes", "--json") as apply:
+            waits = itertools.takewhile(lambda line: "waiting" not in line, apply.stderr)
+            says_why = any("free disk space" in line for line in waits)
+            apply.send_signal(signal.SIGINT)
+            apply.communicate()
+        assert says_why
         site.run("restart", "--yes", "--json").error(4, "would lose writes")
         os.kill(pid := server.info()["process_id"], signal.SIGKILL)
         until(lambda: server.info()["process_id"] != pid)
@@ -255,16 +280,18 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
 
 
 @pytest.mark.hosts
-def test_a_primary_that_cannot_write_its_file_is_not_said_to_refuse_the_sentinels(tmp_path):
-    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\npersistence: rdb+aof\n") as site:
-        server, sentinel = site.admin(site.port), site.admin(site.sentinels[0])
-        site.admin(site.servers[1]).config_set("replica-priority", 0)
-        resource.prlimit(
-            pid := server.info()["process_id"], resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY)
-        )
-        server.set("key", 1)
-        until(lambda: sentinel.sentinel_master(site.name)["is_sdown"])
+def test_servers_that_cannot_save_are_not_said_to_refuse_the_sentinels(tmp_path):
+    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\n") as site:
+        sentinels = [site.admin(port) for port in site.sentinels]
+        for server in map(site.admin, reversed(site.servers)):
+            resource.prlimit(server.info()["process_id"], resource.RLIMIT_FSIZE, (1, 1))
+            server.bgsave()
+            until(lambda: all(s.sentinel_slaves(site.name)[0]["is_sdown"] for s in sentinels))
+        until(lambda: sentinels[0].sentinel_master(site.name)["is_sdown"])
         problems = site.run("status", "--json").json["problems"]
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
-        assert "cannot save to its disk" in problems[0]
+        fixes = {f["rule"]: f["fix"] for f in site.run("check", "--json").json["findings"]}
+        for server in map(site.admin, site.servers):
+            server.config_set("save", "")  # or it would refuse to stop
+        assert "save to" in problems[0]
         assert not [text for text in problems if "cannot log in" in text or "cannot see" in text]
+        assert "persistence-failing" in fixes["no-eligible-replica"]

@@ -24,6 +24,7 @@ from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import ClusterView, SentinelEntry
 from redkeep.model.values import Value
 from redkeep.planning.quorum import votes
+from redkeep.planning.writewarnings import failed_saves
 
 #: Sentinel ignores a replica whose link is down for longer than ten times down-after-milliseconds (sentinel.c).
 _MAX_LINK_DOWN_FACTOR = 10
@@ -37,6 +38,8 @@ class Ineligible(Value):
     value: str = ""
     #: whether all Sentinels regard the replica as down
     seems_down: bool = False
+    #: what to do about that, if the cause is known
+    advice: str = ""
 
 
 def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | None:
@@ -53,7 +56,10 @@ def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | 
         [p for p in entry.replica_details if checkup.at(p.address) is node] for entry in entries
     ]
     if all(peers and all("s_down" in peer.flags for peer in peers) for peers in replica_entries):
-        return Ineligible(f"s_down (SENTINEL REPLICAS {entries[0].name})", seems_down=True)
+        advice = ""
+        if node.live_view and failed_saves(node.live_view):  # it answers their PING with MISCONF
+            advice = tr("first let {node} save again (see persistence-failing)", node=node)
+        return Ineligible(f"s_down (SENTINEL REPLICAS {entries[0].name})", seems_down=True, advice=advice)
     return _link_down_too_long(node, max(map(down_after_ms, entries)) * _MAX_LINK_DOWN_FACTOR)
 
 
@@ -273,7 +279,7 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
             tr("{node} has {evidence}", node=node, evidence=reason.evidence), (change, *retried_failover)
         )
     if reason.seems_down:
-        advice = tr(
+        advice = reason.advice or tr(
             "allow the hosts of the Sentinels to connect to {address} (firewall, bind), then:",
             address=node.address,
         )

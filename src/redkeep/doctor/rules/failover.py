@@ -247,7 +247,7 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             primary.name,
             tr("no replica can be promoted: {evidence}", evidence=evidence),
-            fixes[0] if fixes else advice,
+            fixes[0] if fixes else next((r.advice for _, _, r in reasons if r.advice), advice),
             about=(primary, *unlinked, *refused),
         )
 

@@ -19,6 +19,7 @@ from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
 from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
+from redkeep.planning.writewarnings import write_warnings
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.edits.checks import require_harmless
 from redkeep.run.edits.harm import Harm
@@ -166,6 +167,9 @@ async def wait_for_checks(
     for node in map(state.desired.node, sorted(silent_servers(state))):
         if repair_lacks_room(node, state.observed):
             emit(Note(room_request(node)))
+    for warning in write_warnings(state.observed):
+        if warning.stops:
+            emit(Note(warning.text))
     while True:
         checks = await verify(
             deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS, waited=time.monotonic() - began
