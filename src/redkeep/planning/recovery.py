@@ -14,8 +14,9 @@ from redkeep.model.checkup import number
 from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
-from redkeep.model.topology import NodeView, Observed
+from redkeep.model.topology import Address, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.identity import identities
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import decides_alone, votes
 from redkeep.planning.switchover import is_primary
@@ -99,6 +100,8 @@ def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -
         )
     owner = view.cluster.by_id(view.cluster.me.primary_id) if view.cluster else None
     primary = desired.at(owner.address if owner else view.primary)
+    if primary is None and desired.spec.mode == "standalone":
+        primary = _formerly_at(desired, observed, view.primary)
     # If the primary's host answers, apply starts what a vote needs.
     is_off = primary is not None and primary.host not in observed.facts
     if desired.sentinels and not (is_off and lacks_majority(desired, observed)):
@@ -126,6 +129,16 @@ def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -
                 tr("start the other hosts; {check} shows what else is possible", check=Run("check")),
             )
     return primary
+
+
+def _formerly_at(desired: Desired, observed: Observed, address: Address | None) -> DesiredNode | None:
+    """Returns the server that had this address, if its host is off, and has another one in the edited file."""
+    for record in identities(observed.hosts).values():
+        for node in desired.servers:
+            recorded = record.hosts.get(node.host, {}).get("announce")
+            if node.host not in observed.facts and address == (recorded, node.port):
+                return node
+    return None
 
 
 def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
