@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
 import re
 import shutil
 import signal
@@ -238,6 +240,26 @@ def test_running_primary_that_is_made_a_replica_keeps_its_writes(lab, installed)
     (record,) = records(old)
     assert (record["reason"], has_all(record, ["only-here"])) == ("former-primary", True)
     assert records(new) == []
+
+
+@pytest.mark.safety("bundled*")
+@on_engines(engines=BUNDLED)
+def test_the_period_covers_the_writes_after_a_rewrite_that_no_look_has_seen(lab, installed):
+    old, new = start_replication(lab, installed, "aof")
+    write_on_all_disks(old, new)
+    keep(old)
+    folder = os.open(old.data / "kept/current", os.O_RDONLY)
+    fcntl.flock(folder, fcntl.LOCK_EX)  # no look until after the sync
+    call(old.port, "BGREWRITEAOF")
+    call(new.port, "REPLICAOF", "NO", "ONE")
+    time.sleep(2)
+    written = int(time.time())
+    call(old.port, "SET", "only-here", "1")
+    call(old.port, "REPLICAOF", HOST, new.port)
+    wait_for_link(old)
+    os.close(folder)
+    (record,) = records(old)
+    assert int(record["from"]) <= written <= int(record["until"])
 
 
 @on_engines(("aof",), ("rdb",))

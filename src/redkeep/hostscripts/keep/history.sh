@@ -65,8 +65,9 @@ event_time() {
 data_replaced() {
     local until
     if ! loses_nothing "$1"; then
-        until=$(newest_write)
-        [[ $PERSISTENCE == *aof* || -n $K_STALE ]] || until=$(event_time) # the server had more in memory than in its snapshot
+        # A server has more in memory than in its snapshot. A primary can also have more than the linked append-only
+        # files: after a rewrite since the last look, or on a full disk.
+        if [[ $K_ROLE != master && ($PERSISTENCE == *aof* || -n $K_STALE) ]]; then until=$(newest_write); else until=$(event_time); fi
         if [ "$K_ROLE" = master ]; then
             read_fork "$K_PRIMARY"
             record former-primary "$(in_sync_since "$K_PRIMARY")" "$until" with-files || return
