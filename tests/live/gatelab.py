@@ -308,8 +308,10 @@ class Lab:
         self.cleanups: list[Callable[[], None]] = []
         (base / "bin").mkdir(parents=True)
         for name in ("gate", "keep", "supervise"):
-            (base / "bin" / name).write_text(script(name))
-            (base / "bin" / name).chmod(0o755)
+            # Another thread's child could inherit a file that this process writes, and make it "Text file busy".
+            subprocess.run(
+                ["install", "/dev/stdin", base / "bin" / name], input=script(name).encode(), check=True
+            )
 
     _allocating: ClassVar[threading.Lock] = threading.Lock()  # scenarios run in threads
 
