@@ -148,7 +148,7 @@ read_peers() {
             # A node that was just added is a primary too, but it is empty and has no replica. Without Sentinels,
             # nothing else would join two empty primaries.
             if has_keys "$info" || ! field_is connected_slaves 0 "$info" || [ "$MODE,$EMPTY" = standalone,true ] ||
-                has_script "${TARGETS[i]}" "$(promotion_mark "$info")"; then
+                { [ "$MODE" = standalone ] && has_script "${TARGETS[i]}" "$(promotion_mark "$info")"; }; then
                 NEW_PRIMARY=${TARGETS[i]}
             fi
         elif [ "$MODE,$(field master_link_status "$info")" = standalone,up ] &&
