@@ -205,6 +205,11 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
     )
 
 
+def delete_data(folder: Path | str) -> None:
+    """Deletes a node's folder, although its scripts may still create files there."""
+    until(lambda: shutil.rmtree(folder, ignore_errors=True) or not Path(folder).exists(), what="the deletion")
+
+
 if __name__ == "__main__":
     for name in ("rclone", "python", *sys.argv[1:]):  # the lab cannot download them
         downloaded(name)

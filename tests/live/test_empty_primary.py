@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.run.steps.processes import stop_supervised
-from tests.live.servers import Binary, available, until
+from tests.live.servers import Binary, available, delete_data, until
 from tests.live.site import Site
 from tests.live.test_health import deployed
 
@@ -67,7 +66,7 @@ def test_cluster_without_a_majority_of_primaries(tmp_path: Path, engine: Binary,
         if replicas == "stopped":
             stop(*(base / str(port) for port, role in roles.items() if role == "slave"))
         for folder in lost:
-            shutil.rmtree(folder)
+            delete_data(folder)
         assert_repaired(site)
 
 
@@ -78,7 +77,7 @@ def test_one_primary_with_two_replicas(tmp_path: Path, engine: Binary, mode: str
     with contextmanager(deployed)(tmp_path, engine, mode, count, "replicas: 2\naccept_risk: true\n") as site:
         lost, primaries = fill(site) / str(site.port), list(site.roles().values()).count("master")
         crash(lost)
-        shutil.rmtree(lost)
+        delete_data(lost)
         if failed_over:
             others = [site.admin(port) for port in site.servers[1:]]
             until(lambda: sum(o.info()["role"] == "master" for o in others) == primaries, seconds=90)
@@ -107,7 +106,7 @@ def test_replicas_keep_their_keys(tmp_path: Path, engine: Binary, mode: str, als
         if also == "stopped replicas":
             stop(*(base / str(port) for port in site.servers[1:]))
         for folder in lost:
-            shutil.rmtree(folder)
+            delete_data(folder)
         if also == "node.conf is back":  # as after an apply of an earlier release that was interrupted
             (lost[0] / "data").mkdir(parents=True, mode=0o700)
             (lost[0] / "data/node.conf").touch()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 from tests.live.migrate.test_following import cut_over_after
 from tests.live.migrate.test_guards import OLD, attempt, fill
 from tests.live.migrate.test_migrate import migrate
-from tests.live.servers import available, running, until
+from tests.live.servers import available, delete_data, running, until
 from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -73,7 +72,7 @@ def test_apply_repairs_a_deleted_data_folder(site: Site, tmp_path: Path) -> None
         client = fill(old)
         migrate(site, f"127.0.0.1:{old.port}", "--copy")
         primary = site.admin(next(port for port, role in site.roles().items() if role == "master"))
-        shutil.rmtree(primary.config_get("dir")["dir"])
+        delete_data(primary.config_get("dir")["dir"])
         client.set("late", 1)
         attempt(site, "--cut-over").error(1, "redkeep status")
         assert "redkeep apply" in " ".join(site.run("status").text.split())

@@ -1,10 +1,8 @@
 """Every way out of a migration works after the new primary's data folder was deleted."""
 
-import shutil
-
 import pytest
 
-from tests.live.servers import available, running
+from tests.live.servers import available, delete_data, running
 from tests.live.site import Site
 from tests.pairing import paired
 
@@ -31,7 +29,7 @@ def test_after_the_cutover(tmp_path_factory, mode, way):
             migrate(f"redis://127.0.0.1:{old.port}")
             migrate("--cut-over")
             site.admin(site.port).set("late", 1)
-            shutil.rmtree(site.admin(site.port).config_get("dir")["dir"])
+            delete_data(site.admin(site.port).config_get("dir")["dir"])
             for word in way.split():
                 migrate(f"--{word}")
             site.run("apply", "--yes", "--applications-ready").ok()
