@@ -71,6 +71,7 @@ ROOT = Path(__file__).parent.parent
 START_FIRST = (
     "tests/sweep/machines/test_machines.py",
     "tests/lab/test_most_hosts_gone.py",
+    "tests/lab/test_replaced_primary.py",
     "tests/lab/test_update.py",
     "tests/lab/test_verdict.py",
     "tests/sweep/test_edits.py",
