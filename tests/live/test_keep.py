@@ -513,3 +513,13 @@ def test_the_period_does_not_end_at_the_last_look_that_a_full_disk_has_stored(la
     as_after_a_reboot(node)
     node.start_and_wait()
     assert written <= int(records(node)[0]["until"]) + 1
+
+
+@pytest.mark.safety("bundled*")
+@on_engines(engines=BUNDLED)
+def test_start_anyway_is_used_up_by_a_start_that_did_not_wait(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "rdb")
+    node.prepare()
+    (node.data / "start-anyway").touch()
+    assert node.start_gate().wait(60) == 0
+    assert not (node.data / "start-anyway").exists()

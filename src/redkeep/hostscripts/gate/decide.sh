@@ -9,7 +9,7 @@ STARTS_AS=primary SUCCESSOR='' SET_ASIDE=false
 # allow_start WHY: lets the server start, and exits.
 allow_start() {
     log "$*; starting"
-    rm -f gate.waits gate.full
+    rm -f gate.waits gate.full start-anyway
     stop_voter
     keep_snapshot
     forget_folder
