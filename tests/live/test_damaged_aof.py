@@ -288,10 +288,11 @@ def test_servers_that_cannot_save_are_not_said_to_refuse_the_sentinels(tmp_path)
             server.bgsave()
             until(lambda: all(s.sentinel_slaves(site.name)[0]["is_sdown"] for s in sentinels))
         until(lambda: sentinels[0].sentinel_master(site.name)["is_sdown"])
-        problems = site.run("status", "--json").json["problems"]
+        status = site.run("status", "--json").json
         fixes = {f["rule"]: f["fix"] for f in site.run("check", "--json").json["findings"]}
         for server in map(site.admin, site.servers):
             server.config_set("save", "")  # or it would refuse to stop
-        assert "save to" in problems[0]
-        assert not [text for text in problems if "cannot log in" in text or "cannot see" in text]
+        assert "save to" in status["problems"][0]
+        assert "cannot log in" not in str(status["problems"])
+        assert status["health"]["failover"] == "no"
         assert "persistence-failing" in fixes["no-eligible-replica"]

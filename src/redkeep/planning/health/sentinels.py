@@ -69,7 +69,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
 
     # These answer PING with MISCONF. ``data.py`` and ``writes.py`` report that.
     not_saving = {n.name for n in servers if failed_saves(observed.views[n.name])}
-    unseen = {name: not_seen(entry) - {name} - not_saving for name, entry in entries.items()}
+    unseen = {name: not_seen(entry) - {name} for name, entry in entries.items()}
     pairs = [(sentinel, server.name) for sentinel in entries for server in servers]
     # A Sentinel does not try to log in to a server that it has not discovered yet.
     known = {
