@@ -1,0 +1,56 @@
+"""Bytes on their way, as a sync or a backup shows them: amount, rate and remaining time."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from redkeep.messages import tr
+from redkeep.model.sizes import duration, human
+from redkeep.model.values import Value
+
+#: The rate is that of the last seconds. At first, buffers make a link look faster than it is.
+RATE_SECONDS = 20.0
+
+
+class Transfer(Value):
+    done: int
+    #: ``None`` if unknown. Often an estimate: a streamed snapshot has no size before its end.
+    total: int | None = None
+    #: bytes per second
+    rate: float | None = None
+
+    @property
+    def seconds_left(self) -> float | None:
+        if not self.rate or self.total is None or self.total <= self.done:
+            return None
+        return (self.total - self.done) / self.rate
+
+    @property
+    def text(self) -> str:
+        text = human(self.done)
+        if self.total is not None and self.total > self.done:
+            text = tr("{done} of about {total}", done=text, total=human(self.total))
+        if self.rate is not None:
+            text = tr("{amount}, {rate}/s", amount=text, rate=human(int(self.rate)))
+        if self.seconds_left is not None:
+            text = tr("{amount}, about {time} left", amount=text, time=duration(max(self.seconds_left, 1)))
+        return text
+
+
+class RateMeter:
+    """Gives successive readings of one transfer their rate."""
+
+    def __init__(self) -> None:
+        self._readings: deque[tuple[float, int]] = deque()
+
+    def read(self, transfer: Transfer, now: float) -> Transfer:
+        readings = self._readings
+        if readings and transfer.done < readings[-1][1]:  # it has started over
+            readings.clear()
+        readings.append((now, transfer.done))
+        while len(readings) > 2 and now - readings[1][0] >= RATE_SECONDS:
+            readings.popleft()
+        then, done = readings[0]
+        if now - then < 1:
+            return transfer
+        return Transfer(transfer.done, transfer.total, (transfer.done - done) / (now - then))
