@@ -33,7 +33,7 @@ from tests.live.servers import available
 from tests.ports import free_block
 
 HOST = "127.0.0.1"
-APP_PASSWORD, LINK_PASSWORD = "app", "link"
+APP_PASSWORD, LINK_PASSWORD, ADMIN_PASSWORD = "app", "link", "admin"
 #: The gate's password, full of special characters.
 GATE_PASSWORD = 'it\'s "a" #päss $HOME\\n'
 WRITES = 200
@@ -203,6 +203,8 @@ class Node:
             str(self.data / "node.conf"),
             "--include",
             str(self.folder / "conf/managed.conf"),
+            "--include",
+            str(self.data / "start.conf"),
         ]
 
     @property
@@ -213,6 +215,7 @@ class Node:
 
     def prepare(self, replica_of: int = 0) -> None:
         self.data.mkdir(parents=True)
+        (self.data / "start.conf").touch()
         (self.folder / "conf").mkdir()
         cluster = f"cluster-enabled yes\ncluster-node-timeout {NODE_TIMEOUT}\n"
         (self.folder / "conf/managed.conf").write_text(
@@ -220,11 +223,12 @@ class Node:
             f'aclfile "{self.folder}/conf/users.acl"\nmasteruser link\nmasterauth {LINK_PASSWORD}\n'
             f'save ""\n{"save 3600 1" if "rdb" in self.settings.persistence else ""}\n'
             f"appendonly {'yes' if 'aof' in self.settings.persistence else 'no'}\nrepl-diskless-sync-delay 0\n"
-            f"appendfsync {self.settings.appendfsync}\n"
+            f"appendfsync {self.settings.appendfsync}\nmin-replicas-to-write 0\n"
             f"{cluster if self.settings.mode == 'cluster' else ''}"
         )
         (self.folder / "conf/users.acl").write_text(
             f"user default on {digest(APP_PASSWORD)} ~* &* +@all\nuser link on {digest(LINK_PASSWORD)} ~* &* +@all\n"
+            f"user redkeep on {digest(ADMIN_PASSWORD)} ~* &* +@all\n"
             f"user gate on {digest(GATE_PASSWORD)} "
             f"{gate_acl_rules(self.installed.engine, self.settings.mode)}\n"
         )
@@ -307,7 +311,7 @@ class Lab:
         self.nodes: list[Node] = []
         self.cleanups: list[Callable[[], None]] = []
         (base / "bin").mkdir(parents=True)
-        for name in ("gate", "keep", "supervise"):
+        for name in ("gate", "keep", "supervise", "switchover"):
             # Another thread's child could inherit a file that this process writes, and make it "Text file busy".
             subprocess.run(
                 ["install", "/dev/stdin", base / "bin" / name], input=script(name).encode(), check=True
@@ -335,6 +339,7 @@ class Lab:
                 cli=installed.cli,
                 user="gate",
                 password=GATE_PASSWORD,
+                admin_password=ADMIN_PASSWORD,
                 persistence=persistence,
                 **{"wait_peers_seconds": 2, **gate_options},
             )

@@ -1,7 +1,8 @@
 """All shell that runs on hosts. ``script`` joins a program's files, so that a host gets one file to replace atomically.
 
 - ``gate/``, the start gate, runs before each start of a server, and delays it while that start could lose data.
-- ``switchover.sh`` does a switchover before a primary stops.
+- ``switchover/`` does a switchover before a primary stops.
+- ``resume/`` lets a server with an append-only file restart without a full sync.
 - ``crashed.sh`` requests a failover after a crash.
 - ``outdated.sh`` keeps servers that have missed a restore from being promoted.
 - ``supervise.sh`` replaces systemd where there is none.

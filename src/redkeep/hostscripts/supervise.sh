@@ -3,7 +3,7 @@
 #
 # Returns as soon as the supervisor has detached. The supervisor runs gate.sh, which waits until a start is safe, and
 # then COMMAND in N/data. When the server exits, the supervisor repeats both after 1 s, or up to 5 s if the server keeps
-# failing. On SIGTERM the supervisor runs switchover.sh, stops the server (with SIGKILL after 20 s) and exits.
+# failing. On SIGTERM the supervisor runs switchover/main.sh, stops the server (with SIGKILL after 20 s) and exits.
 # It runs keep around each start and stop, and once a minute. It writes supervisor.log and supervisor.pid in N/data.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).

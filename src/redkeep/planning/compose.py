@@ -413,6 +413,7 @@ def _gate_settings(inputs: ComposeInputs, placed: PlacedNode, installed: Install
         primary_name=spec.name,
         user="" if inputs.shared_login else acl.GATE,
         password=(inputs.secrets.app or "") if inputs.shared_login else inputs.secrets.gate,
+        admin_password=inputs.secrets.admin,
         cli=installed.cli,
         tls=inputs.layout if inputs.tls and installed.cli else None,
         crash_failover=spec.crash_failover,

@@ -69,7 +69,12 @@ def test_server_has_its_files_command_and_peers() -> None:
     assert set(by_name) == {"managed.conf", "users.acl", "gate.env", "redkeep-main-6379.service", "node.conf"}
     assert by_name["managed.conf"].owner == "redkeep"
     assert by_name["gate.env"].owner == "root"
-    assert node.command == ("/usr/bin/redis-server", node.paths.own_config, "--include", node.paths.managed)
+    assert node.command[:4] == (
+        "/usr/bin/redis-server",
+        node.paths.own_config,
+        "--include",
+        node.paths.managed,
+    )
     assert " ".join(node.command) in by_name["redkeep-main-6379.service"].content.decode()
     peers = next(
         line for line in by_name["gate.env"].content.decode().splitlines() if line.startswith("PEERS=")

@@ -311,7 +311,7 @@ class Model:
             yield after[0], after[1]._replace(command_step=state.command_step + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hostscripts/switchover.sh."""
+        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hostscripts/switchover/main.sh."""
 
         def demote_to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:

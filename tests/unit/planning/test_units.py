@@ -34,7 +34,8 @@ def test_server_unit_runs_the_start_gate_and_then_the_server() -> None:
     )
     assert (
         unit_options["ExecStart"]
-        == f"/usr/bin/env /usr/bin/redis-server {SERVER.own_config} --include {SERVER.managed}"
+        == f"/usr/bin/env /usr/bin/redis-server {SERVER.own_config} --include {SERVER.managed} "
+        f"--include {SERVER.start_config}"
     )
     assert unit_options["ExecStartPre"] == f"+/usr/bin/env {LAYOUT.gate} {SERVER.folder}"
     assert unit_options["ReadWritePaths"] == unit_options["WorkingDirectory"] == SERVER.data

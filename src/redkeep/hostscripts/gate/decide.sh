@@ -14,6 +14,7 @@ allow_start() {
     keep_snapshot
     forget_folder
     $WAS_PRIMARY || forget_position
+    choose_snapshot
     if ! (keep_files $STARTS_AS); then
         log "the files in $PWD could not be kept; is the disk full?"
         if [[ $STARTS_AS == primary && $PERSISTENCE != none && -e gate.boot && -z $LOAD_ERROR ]] && ! $LOST_NOTHING; then

@@ -26,7 +26,12 @@ read_disk() {
     ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
     complete_manifest
     repair_aof
-    $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
+    if resume_is_unfinished; then # an error in the log is about the snapshot
+        if ! resumes_as primary; then return; fi # as in aof_is_unfinished
+        remove_leftovers all
+    elif ! $STOPPED_CLEANLY && read_load_error "$log_size"; then
+        return
+    fi
     last_persistence=${K_AOF:-$last_persistence}
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
         for file in appendonlydir/*.aof appendonlydir/*.manifest appendonly.aof; do [ ! -e "$file" ] || aof+=("$file"); done

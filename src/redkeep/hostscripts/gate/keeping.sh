@@ -36,7 +36,7 @@ keep_files() {
             [[ $PERSISTENCE == none && ($had_keys != yes || $STOPPED_CLEANLY == true) ]] || record_rollback "$until" || return
         fi
         K_STALE=''
-    elif [ "$K_ROLE" = master ] && ! { $LOST_NOTHING && [[ $PERSISTENCE != *aof* ]]; }; then
+    elif [ "$K_ROLE" = master ] && ! $RESUMES && ! { $LOST_NOTHING && [[ $PERSISTENCE != *aof* ]]; }; then
         # A complete snapshot is the exception: the new primary accepts its position if it has all of it.
         if [ -z "$LOAD_ERROR" ] && ! $DISK_CUT; then reason=former-primary; else reason=damaged; fi
         read_fork "$SUCCESSOR"
@@ -46,7 +46,8 @@ keep_files() {
         now_copy_of ''
         K_ROLE=new
     elif [ "$K_ROLE" = slave ]; then
-        : "${K_STALE:=$NEWEST}"
+        # The time of its files is when the writes arrived, and not when the primary accepted them.
+        : "${K_STALE:=$((${K_CURRENT:-$NEWEST} < NEWEST ? ${K_CURRENT:-0} : NEWEST))}"
     fi
     K_KEYS='' K_AOF='' K_SIZES='' K_STOPPED=''
     save_state || return

@@ -26,6 +26,7 @@
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   gate.saves, gate.resumes, start.conf   a start from the snapshot of a planned stop; see resume/common.sh
 #   kept/         the files that a start or a full sync replaced; see keep/main.sh
 #   restore.rdb   the file that redkeep restore wants this primary to load (start_restored)
 #   start-anyway  created by the operator: lets a waiting node start once, even if that loses data
@@ -51,6 +52,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include gate/keeping.sh
 #include gate/restored.sh
+#include resume/gate.sh
 
 #include gate/address.sh
 #include gate/peers.sh

@@ -32,7 +32,7 @@ was_promoted() {
 }
 
 # wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
-# candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
+# candidate (switchover/main.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
 # promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.

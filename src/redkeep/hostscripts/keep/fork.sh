@@ -11,19 +11,27 @@ add_mark() {
     K_MARKS=${marks[*]:0:MAX_MARKS}
 }
 
+# read_time_of ID OFFSET MARKS: sets VALUE to a time before which a copy at this position has every write, or fails.
+read_time_of() {
+    local mark
+    for mark in $3; do
+        if [[ $mark =~ ^"$1",([0-9]{1,18}),([1-9][0-9]{0,11})$ ]] && [ "${BASH_REMATCH[1]}" -le "$2" ]; then
+            VALUE=$((BASH_REMATCH[2] - 1)) # the timestamps in an append-only file come from a cached clock
+            return
+        fi
+    done
+    return 1
+}
+
 # read_fork ADDRESS: asks the new primary where it left our history. Sets FORK to lines for the record, and FORK_TIME to
 # a time before which it has all our writes. Each is empty if unknown.
 FORK='' FORK_TIME=''
 read_fork() {
-    local info id offset mark
+    local info id offset
     FORK='' FORK_TIME=''
     [ -n "$1" ] && info=$(query "$1" INFO replication) && read_number second_repl_offset "$info" || return 0
     offset=$((VALUE - 1)) id=$(field master_replid2 "$info")
-    for mark in $K_MARKS; do
-        [[ $mark =~ ^"$id",([0-9]+),([0-9]+)$ ]] && [ "${BASH_REMATCH[1]}" -le $offset ] || continue
-        FORK_TIME=$((BASH_REMATCH[2] - 1)) # the timestamps in the file come from a cached clock
-        break
-    done
+    if read_time_of "$id" $offset "$K_MARKS"; then FORK_TIME=$VALUE; fi
     [ "${FORK_TIME:-0}" -le "$(date +%s)" ] || FORK_TIME= # the clock was set back
     printf -v FORK 'fork_id=%s\nfork_offset=%s\nfork_time=%s\nwritten=%s\n' "$id" $offset "$FORK_TIME" "$(newest_write)"
     [ -s kept/current/files/dump.rdb ] && read_rdb kept/current/files/dump.rdb || return 0

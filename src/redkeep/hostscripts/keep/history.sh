@@ -52,8 +52,16 @@ loses_nothing() {
     primary_vouches_for "$K_ID"
 }
 
-# in_sync_since ADDRESS: prints the last time at which that server is known to have had our writes.
-in_sync_since() { lookup "$1" "$K_REPLICAS" && echo "$VALUE" || echo "$K_LINKED"; }
+# in_sync_since ADDRESS: prints a time up to which that server has our writes, if one is known. Needs read_fork.
+in_sync_since() {
+    if [ -n "$FORK_TIME" ]; then
+        echo "$FORK_TIME"
+    elif lookup "$1" "$K_CONFIRMED"; then
+        echo "$VALUE"
+    else
+        echo "$K_CURRENT" # from before our own promotion
+    fi
+}
 
 # event_time: prints the time of the log line in EVENT, if there is one: 1234:M 24 Nov 2026 21:02:19.123 * ...
 EVENT=
@@ -80,7 +88,8 @@ data_replaced() {
 }
 
 now_copy_of() {
-    K_ROLE=slave K_ID=$1 K_OFFSET='' K_REACHED='' K_OWN_IDS='' K_STALE='' K_REPLICAS='' K_MARKS=''
+    if [[ ${K_MARKS%% *} =~ ,([1-9][0-9]{0,11})$ ]]; then K_CURRENT=${BASH_REMATCH[1]}; fi # it was the primary then
+    K_ROLE=slave K_ID=$1 K_OFFSET='' K_REACHED='' K_OWN_IDS='' K_STALE='' K_REPLICAS='' K_CONFIRMED='' K_MARKS=''
 }
 
 # now_primary_of ID: the server is a primary, with this replication ID.

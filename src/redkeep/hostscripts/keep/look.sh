@@ -17,8 +17,10 @@ look() {
     [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || printf -v K_STOPPED '%(%s)T' -1
     [ -n "$K_ROLE" ] || return 0 # the server has never answered
     remember_sizes
+    if [ "${1-}" != --stopping ]; then hear_primary; fi
+    remember_current
     save_state
-    [ "$K_ROLE" = slave ] || ! field_is role master "$INFO" || vouch
+    if [ "$K_ROLE" != slave ] && [ "${1-}" != --stopping ] && field_is role master "$INFO"; then vouch; fi
 }
 
 # record_late: the primary has started without its last writes, and the disk had room only for an empty file that says so.
@@ -44,7 +46,7 @@ read_info() {
 
 # shellcheck disable=SC2034 # save_state reads the variables by name
 remember_info() {
-    local id line others word online='ip=([^,]+),port=([0-9]+),state=online,.*lag=[01]($|,)'
+    local id
     read_field master_replid "$INFO"
     id=$VALUE
     printf -v K_AT '%(%s)T' -1
@@ -66,18 +68,12 @@ remember_info() {
     fi
     : "${K_ROLE:=slave}"
     if field_is master_replid "$K_ID" "$INFO" && field_is role slave "$INFO"; then
-        ! field_is master_link_status up "$INFO" || K_LINKED=$K_AT
         [ "$1" != --stopping ] || K_OFFSET=$(number_field master_repl_offset "$INFO")
     fi
     if has_keys "$INFO" || [ -n "$K_ERROR" ]; then K_KEYS=yes; else K_KEYS=no; fi
     ! field_is aof_enabled 0 "$INFO" || K_AOF=none
     [[ $INFO != *aof_enabled:1*aof_rewrite_in_progress:0*aof_rewrite_scheduled:0* ]] || K_AOF=aof
-    while IFS= read -r line; do
-        [[ $line == slave[0-9]* && $line =~ $online ]] || continue
-        line=${BASH_REMATCH[1]},${BASH_REMATCH[2]} others=
-        for word in $K_REPLICAS; do [ "${word%=*}" = "$line" ] || others+=" $word"; done
-        K_REPLICAS="$line=$((K_AT - 2))$others"
-    done <<<"$INFO"
+    remember_replicas
 }
 
 remember_shards() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Keeps a server's files when a full sync replaces them, unless it is known that no write is lost by that. The result
 # is a folder N/data/kept/ID with those files and a record of which writes might be missing (docs/lost-writes.md).
-# It also has the append-only file rewritten after a failed write (rewrite.sh).
+# It also has the append-only file rewritten after a failed write (rewrite.sh), and after a planned restart (resume/).
 #
 # keep N              looks once at the server whose folder is N, and deletes old copies
 # keep                the same for all servers of this host; a timer runs it every minute
@@ -28,11 +28,15 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include keep/history.sh
 
+#include keep/offsets.sh
+
 #include keep/look.sh
 
 #include keep/expire.sh
 
 #include keep/rewrite.sh
+
+#include resume/keep.sh
 
 # ---------------------------------------------------------------- main
 
@@ -61,12 +65,16 @@ cd "$NODE/data" || exit 1
 umask 077
 
 if [ "$OPTION" = --started ]; then
+    finish_resume 30 86400
+    SECONDS=0
     follow_start
     exit 0
 fi
+finish_resume 0 60
 lock_kept && expire # first: on a full disk, this makes the room that a look needs
 INFO=
 look "$OPTION"
 status=$?
 rewrite_if_suspect "$OPTION"
+if [ "$OPTION" = --stopping ]; then save_at_stop; fi
 exit $status

@@ -8,8 +8,11 @@
 #   K_REACHED   the offset of a primary at K_AT
 #   K_MARKS     ID,OFFSET,TIME of a primary at the last looks, the newest first
 #   K_OWN_IDS   earlier replication IDs of this primary. It has every write of those histories
-#   K_PRIMARY   the server that this one follows, as HOST,PORT;  K_LINKED: when that link was last seen up
-#   K_REPLICAS  HOST,PORT=TIME for each replica: when it was last seen in sync
+#   K_PRIMARY   the server that this one follows, as HOST,PORT
+#   K_REPLICAS  HOST,PORT=TIME for each replica: when it was last seen with a working link, however far behind
+#   K_CONFIRMED HOST,PORT=TIME for each replica: it has confirmed all writes up to that time
+#   K_HEARD     for a replica, ID,OFFSET,TIME of its primary at the last looks, the newest first; model/dataage.py reads it
+#   K_CURRENT   for a replica, a time up to which it had all writes of its primary
 #   K_OTHERS    in a Cluster, the IDs of the primaries of the other shards
 #   K_KEYS      "no" if the running server had no keys at K_AT
 #   K_AOF       "aof" or "none": whether it wrote an append-only file at K_AT. That can change without a restart
@@ -20,17 +23,19 @@
 #   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
 #   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
 #   K_LAST      ID,REASON,FROM of the last record without files
-K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY LINKED REPLICAS OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST'
+K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST'
 KEEP_SECONDS=$((7 * 86400))
 
 # load_state: fails if nothing is remembered.
+# shellcheck disable=SC2034 # save_state reads the variables by name
 load_state() {
     local name value
-    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_LINKED='' K_REPLICAS='' K_KEYS='' K_SYNCED=''
+    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_REPLICAS='' K_KEYS='' K_SYNCED=''
     K_OTHERS='' K_REACHED='' K_AOF='' K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST='' K_MARKS=''
+    K_CONFIRMED='' K_HEARD='' K_CURRENT=''
     [ -s kept/current/state ] || return
     while read -r name value; do
-        case $name in AT | STOPPED | OFFSET | REACHED | LINKED | SYNCED | STALE) is_number "$value" || continue ;; esac
+        case $name in AT | STOPPED | OFFSET | REACHED | SYNCED | STALE | CURRENT) is_number "$value" || continue ;; esac
         [[ ! $name =~ ^[A-Z_]+$ || " $K_NAMES " != *" $name "* ]] || printf -v "K_$name" '%s' "$value"
     done <kept/current/state
 }

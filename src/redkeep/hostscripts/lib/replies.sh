@@ -123,3 +123,13 @@ succeeded() {
     local refused='(^|'$'\n'')-?(ERR|NOPERM|NOAUTH|WRONGPASS|NOQUORUM|INPROG|NOGOODSLAVE|LOADING|READONLY|UNKNOWN|AUTH failed)'
     [[ $1 == *OK* && ! $1 =~ $refused ]]
 }
+
+# read_replica LINE: parses a line of a primary's INFO about a replica. Fails for any other line. Sets REPLICA_ADDRESS,
+# REPLICA_STATE, REPLICA_OFFSET (what it has confirmed) and REPLICA_SILENCE (seconds since it last did, whatever the offset).
+# shellcheck disable=SC2034 # each program uses only some of these variables
+read_replica() {
+    local pattern='^slave[0-9]+:ip=([^, ]+),port=([0-9]+),state=([a-z_]+),offset=([0-9]{1,18}),lag=([0-9]{1,18})(,|$)'
+    if [[ $1 != slave[0-9]* || ! $1 =~ $pattern ]]; then return 1; fi
+    REPLICA_ADDRESS=${BASH_REMATCH[1]},${BASH_REMATCH[2]} REPLICA_STATE=${BASH_REMATCH[3]}
+    REPLICA_OFFSET=$((10#${BASH_REMATCH[4]})) REPLICA_SILENCE=$((10#${BASH_REMATCH[5]}))
+}

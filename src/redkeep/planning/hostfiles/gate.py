@@ -36,6 +36,8 @@ class GateSettings(Value):
     primary_name: str = ""
     user: str = ""
     password: str = field(default="", repr=False)
+    #: Sent only to the server itself, on loopback (``lib/admin.sh``).
+    admin_password: str = field(default="", repr=False)
     #: The path of redis-cli or valkey-cli. Without it, the hooks use a plain socket, which does not work with TLS.
     cli: str | None = None
     #: The host's paths, which include those of the certificates; ``None`` without TLS.
@@ -78,6 +80,8 @@ def gate_env(settings: GateSettings) -> str:
         "WAIT_PEERS": settings.wait_peers_seconds,
         "QUERY_SECONDS": settings.query_seconds,
     }
+    if settings.admin_password and settings.peers:
+        values["ADMIN_PASSWORD"] = settings.admin_password
     if settings.own_addresses:
         values["OWN_ADDRESSES"] = " ".join(settings.own_addresses)
     if settings.clear_ports:
@@ -111,7 +115,7 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
         ):  # these versions also have FAILOVER
             commands += " +failover"
     if not sentinel and mode != "standalone":
-        commands += " +client|list +client|kill"  # see ``close_readers`` in switchover.sh
+        commands += " +client|list +client|kill"  # see ``close_readers`` in switchover/main.sh
     if not sentinel:
         commands += (
             " +script|load +script|exists"  # see ``vouch`` in keep/history.sh; this user cannot run scripts

@@ -70,6 +70,9 @@ class NodePaths(Value):
     managed = _Path("{folder}/conf/managed.conf")
     acl = _Path("{folder}/conf/users.acl")
     gate_env = _Path("{folder}/conf/gate.env")
+    #: Settings for one start, and the mark of such a start (``hostscripts/resume/``).
+    start_config = _Path("{folder}/data/start.conf")
+    resumes = _Path("{folder}/data/gate.resumes")
     #: The node's saved Cluster state. Exists from its first start.
     nodes_conf = _Path("{folder}/data/nodes.conf")
     unit_file = _Path("/etc/systemd/system/{unit}")

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
+from redkeep.model.privateranges import is_public
 from redkeep.model.serverdefaults import defaults_of
 from redkeep.model.sizes import parse_size
 from redkeep.model.tlsstage import (
@@ -110,8 +111,11 @@ def server_settings(
         "repl-diskless-sync": "yes",
         # The delay lets several replicas share one snapshot. A single replica needs no delay.
         "repl-diskless-sync-delay": "1" if spec.replicas > 1 else "0",
-        # An empty replica has nothing to lose, so it needs no temporary snapshot file.
-        "repl-diskless-load": "on-empty-db",
+        # An empty replica has nothing to lose, so it needs no temporary snapshot file. But without one, it answers only
+        # after each 2 MB, which takes seconds on a thin link.
+        "repl-diskless-load": "disabled"
+        if is_public(network.announce) and spec.persistence != "none"
+        else "on-empty-db",
         "maxmemory": str(maxmemory),
         "maxmemory-policy": spec.eviction,
         "save": SAVE_POINTS if spec.rdb else "",
@@ -192,7 +196,7 @@ def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[
         # Without TLS, Redkeep's firewall guards the bus. With it too, so that a change of TLS needs no order of settings.
         settings["cluster-bus-port-protected-mode"] = "no"
     if engine.supports(Capability.SHUTDOWN_FAILOVER):
-        # Matters only if the server is stopped without switchover.sh. After that script, the node is a replica.
+        # Matters only if the server is stopped without switchover/main.sh. After that script, the node is a replica.
         settings["shutdown-on-sigterm"] = "failover"
     if network.client_announce and engine.supports(Capability.CLIENT_ADDRESS):
         kind = "ipv6" if ":" in network.client_announce else "ipv4"

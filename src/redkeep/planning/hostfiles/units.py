@@ -37,6 +37,9 @@ CURRENT_SYSTEM = HostSystem()
 #: The limit on open files. A server needs one for each client (``maxclients``, by default 10,000), and 32 more.
 OPEN_FILES = 65536
 
+#: The limit of each part of a stop. A primary waits up to five minutes for a replica (``switchover/drain.sh``).
+STOP_SECONDS = 360
+
 #: Maximum number of pending connections. 4096 is the default since Linux 5.4. A server needs 511 (tcp-backlog).
 SOMAXCONN = 4096
 
@@ -86,7 +89,9 @@ KERNEL_WANTED = {
 
 
 def start_command(server: str, paths: NodePaths) -> tuple[str, ...]:
-    return (server, paths.own_config, *(("--sentinel",) if paths.sentinel else ("--include", paths.managed)))
+    if paths.sentinel:
+        return (server, paths.own_config, "--sentinel")
+    return (server, paths.own_config, "--include", paths.managed, "--include", paths.start_config)
 
 
 def node_unit(
@@ -143,7 +148,7 @@ SyslogIdentifier={server.rpartition("/")[2]}
 RestartSec=1
 # The start gate may wait for other servers, and loading the data may take long.
 TimeoutStartSec={"0" if system.is_old else "infinity"}
-TimeoutStopSec=120
+TimeoutStopSec={120 if paths.sentinel else STOP_SECONDS}
 LimitNOFILE={OPEN_FILES}
 OOMScoreAdjust=-500
 ProtectHome={"false" if system.has_data_in("/home/", "/root/") else "true"}
@@ -244,7 +249,9 @@ def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
     if "\nReadWritePaths=" in unit:  # the data folder can be a link to another disk
         service += f"\nReadWritePaths={paths.folder} {paths.data}"
     text = "\n".join(lines).strip().replace("[Service]", service)
-    return text.replace(f" --include {paths.managed}", "") + "\n"
+    return (
+        text.replace(f" --include {paths.managed}", "").replace(f" --include {paths.start_config}", "") + "\n"
+    )
 
 
 def firewall_unit(layout: Layout, nft: str = "/usr/sbin/nft") -> str:

@@ -26,6 +26,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.hostfiles.units import STOP_SECONDS
 from redkeep.planning.provision import is_started
 from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.run.context import Context
@@ -33,16 +34,17 @@ from redkeep.run.edits.trial import rejected_setting
 from redkeep.run.loadfailures import require_loadable
 from redkeep.run.replicas import (
     STALL_SECONDS,
+    saving_seconds,
     sync_state,
     wait_for_node,
 )
-from redkeep.run.waiting import Pending, wait_for
+from redkeep.run.waiting import Pending, wait_for, wait_or_fail
 from redkeep.wire import replies
 
 #: Seconds to wait until a server answers after its start. Loading its data can take long.
 START_LIMIT = 120.0
 #: Seconds to wait until a server has stopped.
-STOP_LIMIT = 150.0
+STOP_LIMIT = 2.0 * STOP_SECONDS
 #: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
 FIRST_SYNC_LIMIT = 20.0
 #: Seconds that a server with damaged files waits for an answer from the others of its shard, which start with it.
@@ -169,6 +171,8 @@ async def wait_until_ready(
         return Pending(blocker or reason)
 
     if await wait_for(tr("an answer from {node}", node=node.name), answers, stalled_after=START_LIMIT):
+        if node.settings.get("appendonly") == "yes":
+            await _wait_for_new_aof(context, node)
         return
     if blocker:
         where = f"{node.host}: {node.paths.folder}"
@@ -186,6 +190,28 @@ async def wait_until_ready(
             start_limit=START_LIMIT,
             reason=reason,
         ),
+    )
+
+
+async def _wait_for_new_aof(context: Context, node: DesiredNode) -> None:
+    """A replica that has started from a snapshot must not be promoted without that file (``hostscripts/resume/``)."""
+
+    async def is_written() -> bool | Pending:
+        info = replies.info(await context.fleet.call(node, "INFO", "persistence"))
+        if (info["aof_enabled"], info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"]) == (
+            "1",
+            "0",
+            "0",
+        ):
+            return True
+        marked = await context.host(node.host).run(
+            shlex.join(["test", "-e", node.paths.resumes]), check=False
+        )
+        return not marked.ok or Pending(progress=(*sync_state(info).progress, saving_seconds(info)))
+
+    what = tr("{node} to write its append-only file", node=node.name)
+    await wait_or_fail(
+        what, is_written, stalled_after=START_LIMIT, where=node.host, next=Run("check"), poll=0.1
     )
 
 
@@ -280,7 +306,7 @@ async def wait_until_linked(
 
 
 def stop_supervised(data: str) -> str:
-    """Returns a script that stops a server that runs without systemd, and waits up to 30 s for it to exit.
+    """Returns a script that stops a server that runs without systemd, and waits for it to exit.
 
     ``data`` is the server's data folder. It has the PID file of ``supervise.sh``, which replaces systemd.
     """

@@ -1,0 +1,139 @@
+#!/usr/bin/env bash
+# switchover N: promotes a replica before the server whose folder is N stops (systemctl stop, reboot, package upgrade).
+# Writes are paused until the replica has caught up, so no write is lost. If a pause is too short for that, the server
+# refuses writes while a replica makes progress (drain.sh), and tries again. It accepts no write after this script.
+#
+# Always exits with 0, within DRAIN_SECONDS and a minute: nothing may block a shutdown. In standalone mode it only waits,
+# because clients use the primary's address. Does nothing for a replica, or when the whole deployment is being stopped
+# (the file taken-down exists in the deployment's folder).
+#
+# In a Cluster, Valkey 9 can do a switchover itself (`shutdown-on-sigterm failover`, which Redkeep also sets). That is
+# slower, because it waits for acknowledgements that replicas send once per second.
+#
+# Needs bash >= 4.2 and coreutils. Settings are in N/conf/gate.env.
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
+set -u
+export LC_ALL=C # lengths in bytes; messages in English
+
+#include lib/client.sh
+#include lib/admin.sh
+#include lib/readers.sh
+
+# The time for an election.
+STEP_SECONDS=8
+# Why the last attempt has failed. An attempt that succeeds does not return.
+OBSTACLE=
+
+log() { echo "switchover: $*" >&2; }
+
+# finish MESSAGE: this server is a replica. Waiting writers now get an error, and look up the new primary.
+finish() {
+    end_pause
+    log "$*"
+    exit 0
+}
+
+skip_switchover() {
+    refuse_writes
+    if is_primary; then pause_writes; fi
+    log "stopping without a switchover: $*"
+    exit 0
+}
+
+# is_primary: asks our own server for its role. Also sets OWN_INFO.
+is_primary() {
+    OWN_INFO=$(query "$LOCAL_SERVER" INFO replication)
+    [ "$(field role "$OWN_INFO")" = master ]
+}
+
+# find_candidates [REPLICAS]: sets CANDIDATES to our connected replicas among TARGETS, and among REPLICAS if given. The
+# first has the highest offset. Also sets REPLIES. Fails if there is none.
+find_candidates() {
+    local i allowed=''
+    CANDIDATES=() BEST_OFFSET=-1 OBSTACLE="none of its replicas has a link"
+    for i in "${TARGETS[@]}"; do
+        if [[ " ${1-$i} " == *" $i "* ]]; then allowed+=" $i"; fi
+    done
+    set_targets "$allowed"
+    query_all INFO replication
+    for i in "${!TARGETS[@]}"; do
+        [ "$(field role "${REPLIES[i]}")" = slave ] || continue
+        [ "$(field master_link_status "${REPLIES[i]}")" = up ] || continue
+        [ "$(field slave_priority "${REPLIES[i]}")" != 0 ] || [ "$MODE" = cluster ] || continue
+        [ "$MODE" = cluster ] || replicates_from_self "${REPLIES[i]}" || continue
+        if consider_replica "${TARGETS[i]}" "${REPLIES[i]}"; then
+            CANDIDATES=("${TARGETS[i]}" "${CANDIDATES[@]}")
+        else
+            CANDIDATES+=("${TARGETS[i]}")
+        fi
+    done
+    [ ${#CANDIDATES[@]} -gt 0 ]
+}
+
+# close_readers: each connection takes a process. So if there are many, it closes all clients, as the stop will anyway.
+close_readers() {
+    local id
+    find_readers "$(query "$LOCAL_SERVER" CLIENT LIST)"
+    if [ ${#READERS[@]} -gt 20 ]; then
+        query "$LOCAL_SERVER" CLIENT KILL TYPE normal >/dev/null
+    elif [ ${#READERS[@]} -gt 0 ]; then
+        (
+            for id in "${READERS[@]}"; do query "$LOCAL_SERVER" CLIENT KILL ID "$id" >/dev/null & done
+            wait
+        )
+    fi
+}
+
+#include switchover/drain.sh
+
+#include switchover/cluster.sh
+
+#include switchover/sentinel.sh
+
+# switchover_standalone: exits if the replicas get all writes within a moment. Clients then see nothing but the stop.
+switchover_standalone() {
+    local _
+    OBSTACLE="applications use its address"
+    read_own_replicas $((2 ** 62))
+    if [ -z "$BEHIND" ]; then exit 0; fi
+    pause_writes
+    read -r -a CANDIDATES <<<"$BEHIND"
+    for _ in 1 2 3; do
+        if caught_up; then exit 0; fi
+        sleep 0.05
+    done
+}
+
+# ---------------------------------------------------------------- main
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
+NODE=${1:?usage: switchover NODE_FOLDER}
+[[ ${NODE##*/} != sentinel-* ]] || exit 0
+NODE=$(cd "$NODE" && pwd) || exit 0
+# This file exists while the whole deployment is being stopped. It is ignored after ten minutes, as a leftover.
+[ -z "$(find "${NODE%/*}/taken-down" -mmin -10 2>/dev/null)" ] || exit 0
+[ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
+
+# Run again under a timeout, in case anything hangs.
+if [ -z "${UNDER_TIMEOUT-}" ]; then
+    UNDER_TIMEOUT=yes timeout -k 1 $((DRAIN_SECONDS + 50)) "$BASH" "$SELF" "$NODE"
+    exit 0
+fi
+load_settings
+[ -n "$PEERS" ] || exit 0
+LOCAL_SERVER=127.0.0.1,$PORT
+if ! QUERY_SECONDS=5 is_primary; then # a slow disk can hold a server for seconds
+    # With invalid certificates a switchover would do harm: every replication link would fail when it reconnects.
+    if [[ $OWN_INFO == *"certificate verify failed"* ]]; then
+        log "stopping without a switchover: certificates are not accepted; redkeep apply renews them"
+    fi
+    exit 0
+fi
+QUERY_SECONDS=1
+"switchover_$MODE"
+QUERY_SECONDS=3
+drain
+if field_is role slave "$OWN_INFO"; then finish "switched over"; fi
+if [ -n "$COMPLETE" ] && [ "$MODE" != standalone ]; then "switchover_$MODE" "$COMPLETE"; fi
+skip_switchover "$OBSTACLE"
