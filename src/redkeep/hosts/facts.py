@@ -20,6 +20,7 @@ from redkeep.hosts.nextstart import parse_next_start
 from redkeep.hosts.shell import sections, systemd_units
 from redkeep.hostscripts import invocation, script
 from redkeep.messages import tr
+from redkeep.model.dataage import parse_heard
 from redkeep.model.finding import by_key
 from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import REFILL_MARK, HostFacts, Listener
@@ -217,6 +218,7 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         managed_files=_managed_files(parts["managed"]),
         certificates="\n".join(parts["certificates"]),
         kept=parse_kept("".join(parts["kept"]), name),
+        heard=parse_heard(parts["marks"]),
         next_start=parse_next_start(parts, systemd=systemd),
         replaced_files=_replaced_files(parts["replaced"]),
         missed_restores=parse_missed_restores("".join(parts["kept"])),

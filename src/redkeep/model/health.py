@@ -8,6 +8,7 @@ from typing import Any, Literal, get_args
 from redkeep.messages import tr
 from redkeep.messages.text import Suggestion, advised
 from redkeep.model.advice import Run
+from redkeep.model.transfer import Transfer
 from redkeep.model.values import Value
 
 Answer = Literal["yes", "no", "unknown"]
@@ -26,6 +27,9 @@ NO_HALF_RESTORE = tr("no restore is half done")
 WOULD_START = tr("every node would start again")
 SERVERS_SAVE = tr("every server saves its data")
 REPLICAS_ARE_CURRENT = tr("no replica lags")
+NO_FULL_SYNC = tr("no replica is in a full sync")
+HOSTS_CONNECT = tr("the hosts reach each other")
+ONE_PRIMARY = tr("there is one primary")
 REPLICAS_ARE_EQUAL = tr("every replica has its primary's keys")
 NO_OPEN_SLOTS = tr("no hash slot is half moved")
 CLEAR_CLIENTS = tr("clients in clear text find the primary")
@@ -58,6 +62,8 @@ class Condition(Value):
     stops: frozenset[str] = frozenset()
     #: the name of the problem that causes this one
     follows: str | None = None
+    #: for a problem that ends when this transfer does
+    progress: Transfer | None = None
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("topic", "name", "answer", "text", "command", "follows")

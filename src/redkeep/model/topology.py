@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from redkeep.errors import ErrorKind
+from redkeep.model.dataage import Heard
 from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.engine import Engine
 from redkeep.model.hostfirewall import HostFirewall
@@ -290,6 +291,8 @@ class HostFacts(Value):
     next_start: NextStart = field(default_factory=NextStart)
     #: node folder, or a proxy's unit -> the names of the program and libraries that were replaced while it runs
     replaced_files: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: server folder -> the offsets that its primary had
+    heard: Mapping[str, Heard] = field(default_factory=dict, repr=False)
 
     def saved_users(self, aclfile: str) -> list[str]:
         return [line.partition(":")[2] for line in self.acl_lines if line.startswith(f"{aclfile}:")]

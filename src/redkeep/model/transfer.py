@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Mapping
 
 from redkeep.messages import tr
 from redkeep.model.sizes import duration, human
@@ -10,6 +11,8 @@ from redkeep.model.values import Value
 
 #: The rate is that of the last seconds. At first, buffers make a link look faster than it is.
 RATE_SECONDS = 20.0
+#: About what a primary has written into pipes and sockets, and its replica has not read yet.
+_BUFFERED_BYTES = 1 << 20
 
 
 class Transfer(Value):
@@ -33,7 +36,9 @@ class Transfer(Value):
         if self.rate is not None:
             text = tr("{amount}, {rate}/s", amount=text, rate=human(int(self.rate)))
         if self.seconds_left is not None:
-            text = tr("{amount}, about {time} left", amount=text, time=duration(max(self.seconds_left, 1)))
+            text = tr(
+                "{amount}, about {time} left", amount=text, time=duration(max(round(self.seconds_left), 1))
+            )
         return text
 
 
@@ -54,3 +59,18 @@ class RateMeter:
         if now - then < 1:
             return transfer
         return Transfer(transfer.done, transfer.total, (transfer.done - done) / (now - then))
+
+
+def sync_transfer(replica: Mapping[str, str], primary: Mapping[str, str]) -> Transfer:
+    """Returns how far a full sync is, from the INFO of both sides. Either can be empty.
+
+    A streamed snapshot has no size. The share of the keys that the primary has sent gives one, and else their memory.
+    """
+    done = int(replica.get("master_sync_read_bytes", 0)) or int(replica.get("loading_loaded_bytes", 0))
+    if (total := int(replica.get("master_sync_total_bytes", 0))) > 0:
+        return Transfer(done, total)
+    total = int(primary.get("used_memory_dataset", 0))
+    sent, keys = (int(primary.get(f"current_save_keys_{what}", 0)) for what in ("processed", "total"))
+    if done and keys >= sent > keys / 10:
+        total = min(total, (done + _BUFFERED_BYTES) * keys // sent)
+    return Transfer(done, total or None)

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
@@ -36,15 +38,26 @@ def has_copy(view: NodeView) -> bool:
     )
 
 
-def promotion_cost(replica: str, view: NodeView, primary: str) -> str:
+def complete_until(observed: Observed, replica: DesiredNode) -> int | None:
+    """Returns a time of its host's clock up to which the replica has every write. The state of its link says nothing."""
+    view, facts = observed.views.get(replica.name), observed.facts.get(replica.host)
+    heard = facts.heard.get(replica.paths.name) if facts else None
+    return heard.complete_until(view.info) if heard and view else None
+
+
+def promotion_cost(observed: Observed, replica: DesiredNode, primary: str) -> str:
     """Says what is lost if the replica replaces a primary that is down."""
+    view = observed.views[replica.name]
     source = tr(" from its own disk") if was_never_linked(view) else ""
-    seconds = number(view.info.get("master_link_down_since_seconds"))
-    until = tr(", up to {seconds} s ago", seconds=seconds) if seconds > 0 else ""
+    until = "" if source else tr(", of unknown age")
+    if second := complete_until(observed, replica):
+        facts = observed.facts[replica.host]
+        seconds = math.ceil(time.time() + facts.clock_offset + facts.clock_uncertainty - second)
+        until = tr(", and all writes up to {seconds} s ago", seconds=seconds) if seconds > 0 else until
     return tr(
         "{replica} has {keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
         "{primary} comes back as a replica",
-        replica=replica,
+        replica=replica.name,
         keys=view.keys,
         source=source,
         until=until,
@@ -187,7 +200,7 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
                 ),
                 tr(
                     "{cost}. To accept that, and end the outage",
-                    cost=promotion_cost(replica.name, view, primary.name),
+                    cost=promotion_cost(observed, replica, primary.name),
                 ),
                 Run("promote", replica.name),
             ),

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RedkeepError
@@ -19,19 +20,23 @@ from redkeep.model.health import (
     MATCHES_FILE,
     MIGRATION_IN_ORDER,
     NO_HALF_RESTORE,
+    REPLICAS_ARE_CURRENT,
     REPLICAS_ARE_EQUAL,
     Condition,
     Health,
 )
 from redkeep.model.partner import Partner
 from redkeep.model.topology import Observed
+from redkeep.model.transfer import RateMeter, Transfer
 from redkeep.model.values import Value
+from redkeep.observe.reachability import probe
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.backups import backup_conditions, last_backup_condition
 from redkeep.planning.health.behind import behind_conditions
 from redkeep.planning.health.clearclients import clear_client_conditions
 from redkeep.planning.health.clocks import clock_conditions
+from redkeep.planning.health.cuts import sides, with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
 from redkeep.planning.health.hosts import backup_setup_problem, host_conditions, open_port_conditions
 from redkeep.planning.health.machines import machine_conditions
@@ -42,6 +47,7 @@ from redkeep.planning.health.nodes import (
     promotion_conditions,
 )
 from redkeep.planning.health.replaced import replacement
+from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.health.sentinels import (
     lacking_command_conditions,
     renamed_command_conditions,
@@ -53,6 +59,7 @@ from redkeep.planning.identity import identities
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.migration.texts import status_of
 from redkeep.planning.nextstart import next_start_conditions
+from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.run.applied import as_applied, is_comparable
 from redkeep.run.backuptimes import backup_times
@@ -67,6 +74,7 @@ from redkeep.run.olderfile import older_file_risk
 from redkeep.run.postponed import Postponing, ask_door
 from redkeep.run.proxyhealth import proxy_conditions
 from redkeep.run.removedhosts import RemovedHosts
+from redkeep.run.replicalag import lag_conditions
 from redkeep.run.session import Session
 from redkeep.run.verdict import verdict
 from redkeep.run.waiting import wait_for
@@ -86,6 +94,8 @@ class Assessment(Value):
     migration: MigrationStatus | None
     #: for further advice; that of ``health`` has passed it
     postponing: Postponing
+    #: the replicas that are too far behind
+    lagging: frozenset[str] = frozenset()
 
 
 async def assess(
@@ -113,11 +123,14 @@ async def assess(
     facts = await migration_facts(deployment, state)
     migration = status_of(facts, running=is_changing) if facts else None
     migration = await with_first_step(deployment, state, migration) if migration else None
-    conditions, backup, of_proxies = await asyncio.gather(
+    conditions, lagging, backup, of_proxies = await asyncio.gather(
         _serving(fleet, state, migration, at_rest=not (is_changing or migration)),
+        lag_conditions(fleet, state.desired, state.observed),
         backup_times(deployment, state),
         proxy_conditions(deployment, state),
     )
+    if not any(c.name == REPLICAS_ARE_CURRENT for c in conditions):  # a silent replica is behind too
+        conditions += lagging.values()
     conditions += [
         *of_machines,
         *of_proxies,
@@ -153,6 +166,11 @@ async def assess(
             Condition("deployment", tr("removed hosts run no servers"), "no", text, Run("apply"))
         )
     conditions += _change_conditions(deployment, state, migration)
+    if (
+        all(c.answer == "yes" for c in of_machines)
+        and len(parts := await _sides(fleet, state, conditions)) > 1
+    ):
+        conditions = with_cut(state.desired, conditions, parts)
     door = ask_door(*edited, facts, repairs=repairs)
     health = verdict(
         conditions,
@@ -162,7 +180,22 @@ async def assess(
         may_apply=not older_file_risk(*edited),
         hosts_edited=not door.absent and _hosts_edited(*edited),
     )
-    return Assessment(health, backup, migration, door)
+    return Assessment(health, backup, migration, door, frozenset(lagging))
+
+
+async def _sides(fleet: Fleet, state: State, conditions: list[Condition]) -> list[list[str]]:
+    """Lets the hosts connect to each other, if nodes report trouble that no stopped node or firewall explains."""
+    desired, observed = state.desired, state.observed
+    if (
+        all(c.answer == "yes" for c in conditions if c.topic in ("nodes", "failover"))
+        or any(node.host in observed.facts and node.name not in observed.views for node in desired.nodes)
+        or any(facts.firewall_fault == "changed" for facts in observed.facts.values())
+        or any(c.answer != "yes" for c in open_port_conditions(desired, observed))
+    ):
+        return []
+    wanted = wanted_probes(desired.spec, state.placement, state.addresses)
+    between = [p for p in wanted if p.source != p.target and {p.source, p.target} <= observed.facts.keys()]
+    return sides(await probe(fleet.reachable_hosts, between))
 
 
 def _hosts_edited(deployment: Session, state: State) -> bool:
@@ -184,8 +217,13 @@ async def readiness(fleet: Fleet, desired: Desired, observed: Observed) -> list[
     return _ready(desired, observed, await probe_nodes(fleet, desired, observed, write=False))
 
 
-def _ready(desired: Desired, observed: Observed, probes: Probes) -> list[Condition]:
-    return [*node_conditions(desired, observed), *sentinel_conditions(desired, observed, probes.logins)]
+def _ready(
+    desired: Desired, observed: Observed, probes: Probes, syncs: Mapping[str, Transfer] | None = None
+) -> list[Condition]:
+    return [
+        *node_conditions(desired, observed, syncs),
+        *sentinel_conditions(desired, observed, probes.logins),
+    ]
 
 
 async def _serving(
@@ -199,14 +237,17 @@ async def _serving(
         conditions = [Condition.unless(problem, "writes", MIGRATION_IN_ORDER, command=migration.next)]
         conditions += answering_conditions(desired, observed)
         return conditions
-    conditions = []
+    conditions, meters = [], defaultdict[str, RateMeter](RateMeter)
 
     async def is_settled() -> bool:
         nonlocal conditions, observed
         if conditions:
             observed = replace(observed, nodes={**observed.nodes, **await fleet.views(desired.nodes)})
+        syncs = full_syncs(desired, observed)
+        if conditions:  # the time of the first observation is not known
+            syncs = {name: meters[name].read(each, time.monotonic()) for name, each in syncs.items()}
         probes = await probe_nodes(fleet, desired, observed, write=True)
-        ready = _ready(desired, observed, probes)
+        ready = _ready(desired, observed, probes, syncs)
         conditions = [
             *write_conditions(desired, observed, probes.writes),
             *ready,

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import math
+import sys
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
 from redkeep.messages import tr
-from redkeep.model.topology import Address
+from redkeep.model.topology import Address, Observed
+from redkeep.model.transfer import RateMeter, Transfer, sync_transfer
+from redkeep.planning.health.replicas import full_syncs
 from redkeep.run.waiting import POLL, Pending, wait_for
 from redkeep.wire import replies
 
@@ -26,6 +32,8 @@ STALL_SECONDS = 75.0
 MAX_FULL_SYNCS = 5
 #: For how long a snapshot or a rewrite counts as progress, if nothing else shows any.
 MAX_SAVE_SECONDS = 3600
+#: A replica that needs less time for its primary's writes is close. One that gains nothing for the second time is stuck.
+_CLOSE_SECONDS, _STUCK_SECONDS = 0.5, 5.0
 #: The phases of a sync, in their order.
 _UNLINKED, _SAVING, _RECEIVING, _LOADING, _LINKED = range(5)
 
@@ -64,36 +72,42 @@ async def wait_for_replica(
     """Waits until the server has loaded its data, has a link if it is a replica, and has reached an offset.
 
     ``goal`` returns that offset for the server's INFO, or ``None`` while it is unknown. ``ask_primary`` is called once
-    a second while the server gets no data.
+    a second while the server has no link.
     """
     attempts, previous, asked_at = 0, Pending(), time.monotonic()
-    saving: Pending | None = None
+    source: Info = {}
+    meter, first_offset = RateMeter(), sys.maxsize
 
     async def probe() -> bool | Pending:
-        nonlocal attempts, previous, asked_at, saving
+        nonlocal attempts, previous, asked_at, source, first_offset
         info = await ask()
         state, offset, needed = sync_state(info), int(info.get("master_repl_offset", 0)), goal(info)
-        if state.progress[0] == _LINKED and needed is not None:
+        phase = state.progress[0]
+        if phase != _LINKED and ask_primary and "master_host" in info and time.monotonic() - asked_at > 1:
+            source, asked_at = {}, time.monotonic()
+            with suppress(WireError):
+                source = await ask_primary()
+        if phase == _LINKED and needed is not None:
             if offset >= needed:
                 return True
-            state = Pending(tr("it is {lag} bytes behind", lag=needed - offset), (_LINKED, offset))
-        elif state.progress[0] == _UNLINKED and ask_primary:
-            if time.monotonic() - asked_at > 1:
-                saving, asked_at = await _saving_for_replica(ask_primary), time.monotonic()
-            state = state if saving is None else saving
+            # This also grows within one large value.
+            received = int(info.get("slave_read_repl_offset", 0))
+            first_offset = min(offset, first_offset)
+            transfer = meter.read(Transfer(offset - first_offset, needed - first_offset), time.monotonic())
+            text = tr("it is behind, and has received {progress}", progress=transfer.text)
+            state = Pending(text, (_LINKED, offset, min(received, needed)))
+        elif phase == _RECEIVING or (phase == _LOADING and info.get("master_sync_read_bytes") == "0"):
+            transfer = meter.read(sync_transfer(info, source), time.monotonic())
+            state = Pending(tr("it has received {progress}", progress=transfer.text), state.progress)
+        elif phase == _UNLINKED and any(
+            line.state == "wait_bgsave" for line in replies.replica_lines(source)
+        ):
+            state = Pending(tr("its primary is writing a snapshot"), (_SAVING, saving_seconds(source)))
         attempts, previous = min(attempts + (state.progress < previous.progress), MAX_FULL_SYNCS), state
         return Pending(state.cause, (attempts, *state.progress))
 
     what = tr("{node} to be in sync", node=name)
     return await wait_for(what, probe, stalled_after=stalled_after, poll=poll, must_answer=must_answer)
-
-
-async def _saving_for_replica(ask_primary: AskInfo) -> Pending | None:
-    with suppress(WireError):
-        info = await ask_primary()
-        if any(line.state == "wait_bgsave" for line in replies.replica_lines(info)):
-            return Pending(tr("its primary is writing a snapshot"), (_SAVING, saving_seconds(info)))
-    return None
 
 
 async def wait_for_node(
@@ -128,3 +142,34 @@ async def wait_for_writes_of(context: Context, primary: DesiredNode, node: Desir
     """Returns whether the node has received all that the primary has now."""
     info = replies.info(await context.fleet.call(primary, "INFO", "replication"))
     return bool(await wait_for_node(context, node, int(info["master_repl_offset"])))
+
+
+async def wait_until_close(context: Context, primary: DesiredNode, replicas: Iterable[DesiredNode]) -> None:
+    """Lets replicas catch up while writes go on, so that a pause of writes can be short. The caller judges the result."""
+
+    async def info_of(node: DesiredNode) -> Info:
+        return replies.info(await context.fleet.call(node, "INFO", "replication"))
+
+    async def follow(node: DesiredNode) -> None:
+        goal, took, before = 0, math.inf, math.inf
+
+        def needed(_: Info) -> int:
+            return goal
+
+        with suppress(WireError):
+            while _CLOSE_SECONDS < took <= before * 0.9:  # as long as it gains
+                goal, began = int((await info_of(primary))["master_repl_offset"]), time.monotonic()
+                if not await wait_for_replica(
+                    node.name, partial(info_of, node), needed, stalled_after=_STUCK_SECONDS
+                ):
+                    return
+                before, took = took, time.monotonic() - began
+
+    await asyncio.gather(*map(follow, replicas))
+
+
+async def wait_for_full_syncs(context: Context, observed: Observed) -> bool:
+    """Returns whether a full sync was running, and all have ended."""
+    nodes = map(context.desired.node, full_syncs(context.desired, observed))
+    results = await asyncio.gather(*(wait_for_node(context, node) for node in nodes))
+    return bool(results) and all(results)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import secrets
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -20,6 +21,7 @@ from redkeep.hosts.local import LocalHost
 from redkeep.messages import joined, tr
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
+from redkeep.model.transfer import RateMeter
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
@@ -69,6 +71,7 @@ async def verify(deployment: Session, state: State, *, seconds: float, waited: f
     if await _retry_failed_snapshots(deployment, desired, views):
         views = await deployment.fleet.views(desired.nodes)
     checks: list[Check] = []
+    meter = RateMeter()
 
     async def passes() -> bool | Pending:
         nonlocal checks, views
@@ -81,6 +84,12 @@ async def verify(deployment: Session, state: State, *, seconds: float, waited: f
         if all(c.ok for c in checks):
             checks += await _check_writes(deployment, state, views)
             checks += await _check_proxies(deployment, state, Observed({}, views))
+        for condition in conditions:
+            if condition.progress:
+                progress = meter.read(condition.progress, time.monotonic()).text
+                return Pending(
+                    tr("{node} has received {progress}", node=min(condition.stops), progress=progress)
+                )
         return all(c.ok for c in checks) or Pending(
             next((c.text for c in conditions if c.answer != "yes"), "")
         )

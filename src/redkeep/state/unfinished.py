@@ -31,6 +31,7 @@ from redkeep.model.deploymentfile.edit import Edit, compare
 from redkeep.model.deploymentfile.keyvalues import key_values
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
+from redkeep.model.lockholder import LockHolder
 from redkeep.model.slots import SlotRange, in_ranges, parse_ranges, ranges_text
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -267,7 +268,10 @@ def restore_status(unfinished: Unfinished, observed: Observed) -> tuple[str, str
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
     """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
     lines = [error.what + f" ({error.where}): " + error.next for error in unfinished.damaged]
-    if left := restarts_left(unfinished, observed):
+    running = {LockHolder.read(facts.lock_holder).kind.partition(" ")[0] for facts in observed.facts.values()}
+    if (left := restarts_left(unfinished, observed)) and running & {"restart", "update", "apply"}:
+        lines.append(tr("a restart is running; still to restart: {nodes}", nodes=", ".join(left)))
+    elif left:
         lines.append(
             tr(
                 "a restart was interrupted before {nodes}; {apply} continues it",
@@ -275,7 +279,7 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
                 apply=Run("apply"),
             )
         )
-    if reshard := unfinished.requests.get("reshard"):
+    if (reshard := unfinished.requests.get("reshard")) and not running & {"reshard", "apply"}:
         request = reshard.get("request", "") if isinstance(reshard, dict) else ""
         lines.append(
             tr(

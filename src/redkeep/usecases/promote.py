@@ -45,6 +45,7 @@ from redkeep.run.steps.failover import fail_over
 from redkeep.state import promotion
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.apply.risks import confirm_risk
+from redkeep.usecases.newerstore import Look, newer_in_store
 
 
 class PromoteResult(Value):
@@ -61,7 +62,9 @@ class PromoteResult(Value):
     unchecked: tuple[str, ...] = ()
 
 
-async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: Emit) -> PromoteResult:
+async def promote(
+    spec: Spec, file: Path, name: str, *, look: Look, approve: Approve, emit: Emit
+) -> PromoteResult:
     """Raises ``RefusedError`` if the primary still runs, or if the engine can replace it by itself."""
     refuse_adopted(spec, file)
     sessions = await connect_in_outage(spec, LocalState(file, spec.name).root, host_key_prompt(approve))
@@ -71,7 +74,7 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
         deployment.require_created()
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
-        result = await _promote(deployment, state, node, approve, emit)
+        result = await _promote(deployment, state, node, look, approve, emit)
         if spec.endpoint:
             state = await with_current_proxies(
                 deployment, await current_state(deployment, state, hosts=False)
@@ -81,18 +84,20 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
 
 
 async def _promote(
-    deployment: Session, state: State, node: DesiredNode, approve: Approve, emit: Emit
+    deployment: Session, state: State, node: DesiredNode, look: Look, approve: Approve, emit: Emit
 ) -> PromoteResult:
     if is_primary(state.observed, node):
         if watched := _still_watched(state):  # someone has promoted it behind the Sentinels' back
-            return await _without_majority(deployment, state, watched, node, approve, emit)
+            return await _without_majority(deployment, state, watched, node, look, approve, emit)
         if node == unconfirmed_primary(state.desired, state.observed):
-            return await _without_majority(deployment, state, None, node, approve, emit)
+            return await _without_majority(deployment, state, None, node, look, approve, emit)
         return PromoteResult(node.name, None)
     old = failed_primary(state.desired, state.observed, node)
-    approval = _question(state.desired, state.observed, old, node)
+    _require_best(state.desired, state.observed, node)
     if lacks_majority(state.desired, state.observed):
-        return await _without_majority(deployment, state, old, node, approve, emit)
+        return await _without_majority(deployment, state, old, node, look, approve, emit)
+    newer = await newer_in_store(look, deployment, state, [node])
+    approval = _question(state.desired, state.observed, old, node, [*newer.values()])
     await confirm(approve, approval, next=tr("run the command again"))
 
     async def replan(after: str) -> Round[Context]:
@@ -153,7 +158,13 @@ def _still_watched(state: State) -> DesiredNode | None:
 
 
 async def _without_majority(
-    deployment: Session, state: State, old: DesiredNode | None, new: DesiredNode, approve: Approve, emit: Emit
+    deployment: Session,
+    state: State,
+    old: DesiredNode | None,
+    new: DesiredNode,
+    look: Look,
+    approve: Approve,
+    emit: Emit,
 ) -> PromoteResult:
     """Replaces all primaries whose hosts are off, because a Cluster serves no key until it has a majority again.
 
@@ -178,7 +189,9 @@ async def _without_majority(
         and primary.host not in observed.facts
         and (replica := best_replica(desired, observed, primary))
     }
-    costs = (promotion_cost(n.name, observed.views[n.name], name) for name, n in successors.items())
+    costs = [promotion_cost(observed, n, name) for name, n in successors.items()]
+    replicas = [n for n in successors.values() if not is_primary(observed, n)]
+    costs += (await newer_in_store(look, deployment, state, replicas)).values()
     risk = RefusedError(
         tr(
             "{hosts} cannot be reached, so there is no majority. If they still run, they keep a second primary, and "
@@ -214,7 +227,7 @@ async def _without_majority(
     return PromoteResult(new.name, old.name if old else None, others=others, confirmed=not old)
 
 
-def _question(desired: Desired, observed: Observed, old: DesiredNode, new: DesiredNode) -> Approval:
+def _require_best(desired: Desired, observed: Observed, new: DesiredNode) -> None:
     view, best = observed.views[new.name], best_replica(desired, observed, new)
     if best and (not has_copy(view) or observed.views[best.name].offset > view.offset):
         raise RefusedError(
@@ -222,12 +235,14 @@ def _question(desired: Desired, observed: Observed, old: DesiredNode, new: Desir
             where=tr("shard {shard}", shard=new.shard + 1),
             next=Run("promote", best.name),
         )
+
+
+def _question(
+    desired: Desired, observed: Observed, old: DesiredNode, new: DesiredNode, newer: list[str]
+) -> Approval:
     text = tr("make {new} the primary instead of {old}?", new=new.name, old=old.name)
-    if not has_copy(view):
-        return Approval(
-            "risk",
-            text,
-            tr("{new} has no copy of the data. All keys of this shard are then missing", new=new.name),
-        )
-    cost = promotion_cost(new.name, view, old.name)
+    if not has_copy(observed.views[new.name]):
+        cost = tr("{new} has no copy of the data. All keys of this shard are then missing", new=new.name)
+        return Approval("risk", text, joined(". ", [cost, *newer]))
+    cost = joined(". ", [promotion_cost(observed, new, old.name), *newer])
     return question(text, cost, applications=change_of_primary(desired, old.name, new.name))

@@ -38,6 +38,7 @@ from redkeep.planning.reshard import (
     remaining_moves,
     unsettled_slots,
 )
+from redkeep.planning.synccost import move_bytes
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, probing
@@ -117,6 +118,8 @@ class ReshardPreview(Value):
     slots_to_repair: int
     #: whether the goal is from an interrupted run
     resumed: bool
+    #: the bytes that cross networks, if any do
+    between_networks: int | None = None
 
 
 class ReshardResult(Verified, Value):
@@ -353,7 +356,10 @@ async def _preview(
         method = planning.move_method(state.observed, move.source, move.target, request.max_pause)
         estimates.append(MoveEstimate(move, keys, size, method))
     to_repair = {*unsettled_slots(cluster_views(state.desired, state.observed)), *stray}
-    return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), len(to_repair), resumed)
+    crossing = move_bytes(state, (estimate.move for estimate in estimates))
+    return ReshardPreview(
+        deployment.spec.name, goal.request, tuple(estimates), len(to_repair), resumed, crossing
+    )
 
 
 async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:

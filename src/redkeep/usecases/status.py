@@ -70,6 +70,8 @@ class NodeStatus(Value):
     version: str | None = None
     #: for a primary that was or might have been replaced: "no" or "unknown"
     current: str | None = None
+    #: whether the replica stays more than a few seconds behind
+    behind: bool = False
 
     @classmethod
     def of(
@@ -164,7 +166,10 @@ async def status(
         changed = deployment.unfinished.upgraded or deployment.unfinished.edit(spec).waits
         deployment, state = applied
         desired, observed = state.desired, state.observed
-        nodes = tuple(_node_status(n, desired, observed) for n in desired.all_nodes)
+        nodes = tuple(
+            replace(_node_status(n, desired, observed), behind=n.name in assessment.lagging)
+            for n in desired.all_nodes
+        )
         health = assessment.health
         _, holder = lock_holder(observed)
         advice = (
@@ -175,7 +180,7 @@ async def status(
         advice += filter(None, [edit_line, undone_promotion_note(desired, observed)])
         # A migration can change the servers' roles on purpose.
         if not (migration and migration.reshaped):
-            advice += primary_hints(desired, observed, deployment.unfinished.switchover)
+            advice += primary_hints(desired, observed, () if holder else deployment.unfinished.switchover)
         advice += [
             line for line in unfinished_lines(deployment.unfinished, observed) if line not in health.texts
         ]

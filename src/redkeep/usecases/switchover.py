@@ -50,7 +50,7 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
-from redkeep.run.steps.switchoverend import SwitchoverUndone
+from redkeep.run.steps.abortedfailover import SwitchoverUndone
 from redkeep.usecases.loadedscripts import script_notes
 
 _TO_OPTION = "redkeep switchover --to"

@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import random
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -69,6 +70,8 @@ class Probe:
         self.memory: int | None = None
         self.maxmemory: int | None = None
         self.traffic, self.meter = Traffic(), TrafficMeter()
+        #: the primary's recent offsets, each with its time
+        self._offsets: deque[tuple[float, int]] = deque()
         #: when the primary's process started
         self.primary_started: float | None = None
         #: the slowest write that succeeded; ``monitor.py`` resets this each minute
@@ -208,7 +211,8 @@ class Probe:
         online = [replica for replica in replies.replica_lines(info) if replica.state == "online"]
         self.traffic = self.meter.read(self._info_time, info, [replica.offset for replica in online])
         if len(self.nodes) > 1:
-            synced = [replica for replica in online if replica.lag <= _MAX_LAG_S]
+            due = self._due_offset(info)
+            synced = [replica for replica in online if replica.lag <= _MAX_LAG_S and replica.offset >= due]
             self.missing_replicas = max(0, len(self.nodes) - 1 - len(synced))
             if synced:
                 self.no_replica_since = None
@@ -216,6 +220,17 @@ class Probe:
                 self.no_replica_since = self._info_time
         else:
             self.missing_replicas, self.no_replica_since = 0, None
+
+    def _due_offset(self, info: Mapping[str, str]) -> int:
+        """Returns the offset that the primary had ``_MAX_LAG_S`` ago, or 0. A replica can report on time, and be behind."""
+        offsets, text = self._offsets, info.get("master_repl_offset", "")
+        offset = int(text) if text.isdecimal() else 0
+        if offsets and offset < offsets[-1][1]:  # another history
+            offsets.clear()
+        offsets.append((self._info_time, offset))
+        while len(offsets) > 1 and self._info_time - offsets[1][0] >= _MAX_LAG_S:
+            offsets.popleft()
+        return offsets[0][1] if self._info_time - offsets[0][0] >= _MAX_LAG_S else 0
 
     async def _search(self) -> _Primary:
         """Tries all servers of the shard in parallel until one accepts a write, and returns it."""

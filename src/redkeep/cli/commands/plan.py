@@ -134,7 +134,11 @@ def plan_text(
                 moves=planned.moves,
             )
         )
-    if planned.copies.bytes:
+    if planned.between_networks is not None:
+        from redkeep.planning.synccost import copied_line
+
+        parts.append(wrapped(copied_line(planned.between_networks), "", "  "))
+    elif planned.copies.bytes:
         parts.append(tr("Copied to new replicas: {copies}", copies=planned.copies))
     if problems := [f for f in planned.problems if everything or not planned.is_about_default(f)]:
         title = (

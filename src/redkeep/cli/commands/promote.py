@@ -31,11 +31,12 @@ def promote(
     missing afterwards. The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
     """
     spec = load_spec(file)
+    from redkeep.backup.refill import look
     from redkeep.usecases.promote import promote as use_case
 
     # The old address is dead already, so applications lose nothing by the new one.
     result = run(
-        lambda approve, emit: use_case(spec, file, node, approve=approve, emit=emit),
+        lambda approve, emit: use_case(spec, file, node, look=look, approve=approve, emit=emit),
         yes=yes,
         applications_ready=yes,
     )

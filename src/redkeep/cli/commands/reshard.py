@@ -122,6 +122,8 @@ def _usage_error(what: str, hint: str) -> UsageError:
 
 
 def _show_preview(preview: ReshardPreview) -> None:
+    from redkeep.planning.synccost import copied_line, link_seconds
+
     name, estimates = preview.name, preview.estimates
     if preview.resumed:
         err(tr("{name}: resuming {reshard}", name=name, reshard=Run("reshard", *preview.request.split())))
@@ -136,7 +138,7 @@ def _show_preview(preview: ReshardPreview) -> None:
     if estimates:
         slots, keys = sum(e.move.count for e in estimates), sum(e.keys for e in estimates)
         size = human(int(sum(e.size for e in estimates)))
-        seconds = max(1.0, sum(e.seconds for e in estimates))
+        seconds = max(1.0, sum(e.seconds for e in estimates), link_seconds(preview.between_networks or 0))
         err(
             tr(
                 "{name}: {slots} hash slots with {keys} keys ({size}) will move in about {seconds:.0f} s",
@@ -147,6 +149,8 @@ def _show_preview(preview: ReshardPreview) -> None:
                 seconds=seconds,
             )
         )
+        if preview.between_networks:
+            err(copied_line(preview.between_networks))
         rows = [
             [
                 clean(e.move.source),

@@ -202,4 +202,8 @@ def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str, pendin
     if node.primary and node.primary.partition(":")[0] in pending:
         return tr("its primary has not answered yet")
     behind = node.lag_bytes or 0
-    return tr("{behind} behind", behind=human(behind)) if behind > _NORMAL_LAG_BYTES else tr("in sync")
+    return (
+        tr("{behind} behind", behind=human(behind))
+        if node.behind or behind > _NORMAL_LAG_BYTES
+        else tr("in sync")
+    )

@@ -109,6 +109,18 @@ _EFFECTS = {
 }
 #: Deployment-wide findings that any node that is down can cause.
 _GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
+_EFFECTS_OF_CUT = {
+    *(_EFFECTS_OF_DOWN_NODE | _EFFECTS_OF_BROKEN_LINK | _GLOBAL_EFFECTS),
+    *(
+        "deployment-degraded",
+        "failover-blocked",
+        "host-down",
+        "NOREPLICAS",
+        "requests-refused",
+        "server-refuses",
+    ),
+    *("sentinels-disagree", "slots-disputed", "wrong-primary", "replication-auth"),
+}
 _SEVERITIES = ("error", "warning", "info")
 
 
@@ -147,11 +159,14 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     outage = next((f for rule in ("start-failed", "host-down") for f in findings if f.rule == rule), None)
     outage = outage or next((f for f in findings if f.evidence.startswith("BUSY")), None)
     restore = next((f for f in findings if (f.rule, f.code) == ("deployment-degraded", "NOPERM")), None)
+    cut = next((f for f in findings if (f.rule, f.code) == ("deployment-degraded", "CUT")), None)
 
     def cause_of(finding: Finding) -> Finding | None:
         """The report shows only causes in full, so a cause must be as severe as its effect."""
         if restore and _may_follow_from_restore(finding):
             return restore
+        if cut and finding is not cut and kind(finding) in _EFFECTS_OF_CUT:
+            return cut
         about = nodes(finding)
         for cause, effects, cause_nodes in causes:
             severe_enough = _SEVERITIES.index(cause.severity) <= _SEVERITIES.index(finding.severity)

@@ -249,6 +249,7 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             tr("no replica can be promoted: {evidence}", evidence=evidence),
             fixes[0] if fixes else next((r.advice for _, _, r in reasons if r.advice), advice),
             about=(primary, *unlinked, *refused),
+            severity="warning" if any(v.syncing and not r.setting for _, v, r in reasons) else None,
         )
 
 

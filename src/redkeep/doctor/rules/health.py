@@ -12,6 +12,8 @@ from redkeep.model.finding import Command, Finding
 from redkeep.model.health import (
     CLEAR_CLIENTS,
     CLOCKS_ARE_RIGHT,
+    HOSTS_CONNECT,
+    NO_FULL_SYNC,
     NO_HALF_RESTORE,
     NO_OPEN_SLOTS,
     PROXIES_CURRENT,
@@ -66,6 +68,7 @@ _RULES_BY_CONDITION = {
     REPLICAS_ARE_CURRENT: {"replication-lag", *_NODE_RULES},
     REPLICAS_ARE_EQUAL: {"replica-differs"},
     NO_OPEN_SLOTS: {"slots-open"},
+    HOSTS_CONNECT: set(),
     CLEAR_CLIENTS: set(),
     CLOCKS_ARE_RIGHT: {"clock-skew"},
     STORE_IS_WHOLE: set(),
@@ -91,7 +94,12 @@ def unexplained(
         if problem.name in (PROXIES_WORK, PROXIES_CURRENT):
             continue  # endpoint.py reports these
         rules = _RULES_BY_CONDITION.get(problem.name, _RULES.get(problem.topic, set()))
-        serious = problem.topic in ("writes", "failover") or problem.name in (NO_HALF_RESTORE, NO_OLD_ACCESS)
+        serious = problem.topic in ("writes", "failover") or problem.name in (
+            NO_HALF_RESTORE,
+            NO_OLD_ACCESS,
+            HOSTS_CONNECT,
+        )
+        serious = serious and (problem.follows != NO_FULL_SYNC or problem.topic == "writes")
         enough = ("error",) if serious else ("error", "warning")
         explaining = shown if problem.topic == "writes" else findings
         if any(f.rule in rules and f.severity in enough for f in explaining):
@@ -110,5 +118,5 @@ def unexplained(
             fix,
             why=_WHY[problem.topic],
             severity="error" if serious else "warning",
-            code="NOPERM" if problem.name == NO_HALF_RESTORE else "",
+            code={NO_HALF_RESTORE: "NOPERM", HOSTS_CONNECT: "CUT"}.get(problem.name, ""),
         )

@@ -13,12 +13,13 @@ from redkeep.doctor.rulehelpers.commands import cli, set_on_each
 from redkeep.doctor.rulehelpers.logins import replication_login_error
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.finding import by_key, listed
+from redkeep.model.finding import Severity, by_key, listed
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import Address, NodeView, ReplicaLine
+from redkeep.model.transfer import sync_transfer
 from redkeep.observe.replicationrate import BACKLOG_S, MAX_LAG_BYTES, write_rate
 
 
@@ -29,6 +30,15 @@ def replication_broken(checkup: Checkup) -> Iterator[FindingDraft]:
         for node, view in checkup.replicas
         if view.primary and not view.link_up
     )
+    for node, address in groups.pop(_SYNCING, ()):
+        primary = checkup.primary_of(node)
+        problems = checkup.health.problems if checkup.health else ()
+        measured = next((p.progress for p in problems if p.progress and node.name in p.stops), None)
+        progress = measured or sync_transfer(node.info, primary.info if primary else {})
+        evidence = joined(": ", [_SYNCING, progress.text])
+        # The link of a sync stays open for a minute after its primary has gone.
+        severity: Severity = "warning" if primary and primary.live_view else "error"
+        yield FindingDraft(node.name, evidence, _WAIT_FOR_SYNC, severity=severity, about=[node, address])
     for problem, links in groups.items():
         seconds = [node.info.get("master_link_down_since_seconds", "") for node, _ in links]
         since = ", ".join(dict.fromkeys(tr("{count} s", count=s) for s in seconds if s not in ("", "-1")))
@@ -40,7 +50,7 @@ def replication_broken(checkup: Checkup) -> Iterator[FindingDraft]:
                 down_for=down_for,
                 problem=problem,
             ),
-            _WAIT_FOR_SYNC if problem == _SYNCING else _link_fix(checkup, *links[0]),
+            _link_fix(checkup, *links[0]),
             about=[end for link in links for end in link],
         )
 
@@ -48,7 +58,7 @@ def replication_broken(checkup: Checkup) -> Iterator[FindingDraft]:
 _SYNCING = tr("a full sync is running")
 
 _WAIT_FOR_SYNC = tr(
-    "wait, and watch master_sync_left_bytes in INFO replication. If the sync keeps restarting, the primary's "
+    "wait until it ends. If the sync keeps restarting, the primary's "
     "client-output-buffer-limit for replicas or repl-timeout is too small"
 )
 

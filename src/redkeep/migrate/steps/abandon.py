@@ -100,7 +100,7 @@ async def _given_up(sides: OldSide) -> str:
     ):
         text = tr(
             "Given up: the deployment's writes that had not reached the old server when its replication "
-            "stopped, at {at} or up to a minute before.",
+            "stopped, at {at} or up to a minute before. If it was behind then, it lacks earlier writes too.",
             at=_utc(time.time() - idle),
         )
     else:

@@ -12,6 +12,7 @@ from redkeep.model.health import (
     MACHINES_ARE_MEMBERS,
     MATCHES_FILE,
     MIGRATION_IN_ORDER,
+    NO_FULL_SYNC,
     NODES_ANSWER,
     NOT_REPLACED,
     SERVERS_SAVE,
@@ -77,6 +78,7 @@ def _urgency(condition: Condition) -> tuple[int, ...]:
         not _leads(condition),
         condition.name != MACHINES_ARE_MEMBERS,
         not condition.stops,
+        condition.name == NO_FULL_SYNC,  # it ends by itself
         condition.name == NODES_ANSWER,
         condition.name == SERVERS_SAVE,
         bool(condition.stops) and condition.answer != "unknown",  # a host that is off comes before a process

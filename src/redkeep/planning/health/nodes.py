@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import NODES_ANSWER, Answer, Condition, for_the_fix
+from redkeep.model.health import NODES_ANSWER, ONE_PRIMARY, Answer, Condition, for_the_fix
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import NodeView, Observed, Unreachable
+from redkeep.model.transfer import Transfer
 from redkeep.planning.clientlimit import describe_top_client
 from redkeep.planning.datadisk import missing_disk, missing_disk_text
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.growth.tocluster import one_shard_note
 from redkeep.planning.health.replaced import replacement
+from redkeep.planning.health.replicas import full_syncs, sync_conditions
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.provision import has_other_credentials, is_started
 from redkeep.planning.switchover import is_primary, replicas_of
@@ -23,10 +25,20 @@ from redkeep.planning.switchover import is_primary, replicas_of
 _NO_FAILOVER = "cluster-replica-no-failover"
 
 
-def link_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
-    yield from answering_conditions(desired, observed)
+def link_conditions(
+    desired: Desired, observed: Observed, syncs: Mapping[str, Transfer] | None = None
+) -> Iterator[Condition]:
+    """``syncs`` is the result of ``full_syncs``, if the caller has added the rates."""
+    syncs = full_syncs(desired, observed) if syncs is None else syncs
+    for condition in answering_conditions(desired, observed):
+        yield (
+            replace(condition, text="") if condition.stops and condition.stops <= syncs.keys() else condition
+        )
+    yield from sync_conditions(syncs)
     views = {n.name: view for n in desired.nodes if (view := observed.views.get(n.name))}
-    unlinked = listed(n for n, v in views.items() if v.role == "replica" and not v.link_up)
+    unlinked = listed(n for n, v in views.items() if v.role == "replica" and not v.link_up and n not in syncs)
+    if syncs and not unlinked:
+        return
     yield Condition.unless(
         unlinked and tr("no replication link: {nodes}. {advice}", nodes=unlinked, advice=for_the_fix()),
         "nodes",
@@ -34,8 +46,10 @@ def link_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
     )
 
 
-def node_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
-    yield from link_conditions(desired, observed)
+def node_conditions(
+    desired: Desired, observed: Observed, syncs: Mapping[str, Transfer] | None = None
+) -> Iterator[Condition]:
+    yield from link_conditions(desired, observed, syncs)
     views = {n.name: view for n in desired.nodes if (view := observed.views.get(n.name))}
     if desired.spec.mode == "cluster":
         yield from _cluster_conditions({n.name: views[n.name] for n in desired.servers if n.name in views})
@@ -49,7 +63,7 @@ def node_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
             primaries=listed(primaries),
             check=Run("check"),
         )
-    yield Condition.unless(problem, "nodes", tr("there is one primary"))
+    yield Condition.unless(problem, "nodes", ONE_PRIMARY)
 
 
 def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:

@@ -20,7 +20,8 @@ from redkeep.model.advice import Run
 from redkeep.model.files import RemoteFile
 from redkeep.model.finding import listed
 from redkeep.model.plan import Step
-from redkeep.model.topology import NodeView, Unreachable
+from redkeep.model.topology import NodeView, Observed, Unreachable
+from redkeep.model.transfer import RateMeter
 from redkeep.planning.datadisk import move_target
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.differing import DIFFERS_MARK, differing_replicas
@@ -28,9 +29,11 @@ from redkeep.planning.edits.heldback import files_for, until_rewritten, until_sa
 from redkeep.planning.edits.replay import denied_writes
 from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.filesettings import persistence_of
+from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.nextstart import due_rewrite, repair_lacks_room
 from redkeep.planning.provision import changed_files, is_displaced
+from redkeep.planning.switchover import replicas_of
 from redkeep.planning.upgrade import awaits_engine, program_is_replaced, replaced_files
 from redkeep.run.context import Context
 from redkeep.run.edits.aofscan import unreplayable
@@ -38,6 +41,7 @@ from redkeep.run.edits.harm import Harm
 from redkeep.run.replicas import (
     MAX_FULL_SYNCS,
     sync_state,
+    wait_until_close,
 )
 from redkeep.run.steps.datafolder import leave_deleted_folder, require_known_state
 from redkeep.run.steps.movedata import check_move, move, move_failed
@@ -65,6 +69,7 @@ async def restart(context: Context, step: Step) -> None:
     is_urgent = step.stage == "start"  # the other nodes might need later steps to become healthy
     if not is_urgent:
         await wait_for_others(context, node)
+        await wait_until_close(context, node, replicas_of(context.desired, context.observed, node))
     await prepare_replay(context, node)
     host = context.host(node.host)
     previous = [replace(file, content=old) for file in files if (old := await host.read(file.path))]
@@ -205,7 +210,7 @@ async def wait_for_others(context: Context, node: DesiredNode, *, ignore: Collec
 
     The nodes in ``ignore`` are not checked.
     """
-    problem = ""
+    problem, meter = "", RateMeter()
     sentinel_deadline = time.monotonic() + SENTINEL_WAIT
 
     async def healthy() -> bool | Pending:
@@ -227,6 +232,10 @@ async def wait_for_others(context: Context, node: DesiredNode, *, ignore: Collec
                 with suppress(WireError):
                     info = replies.info(await context.fleet.call(context.desired.node(name), "INFO"))
                     progress = sync_state(info).progress
+                if sync := full_syncs(context.desired, Observed({}, {**context.observed.nodes, **views})).get(
+                    name
+                ):
+                    problem += ": " + meter.read(sync, time.monotonic()).text
         return Pending(problem, (-len(unhealthy), *progress))
 
     if not await wait_for(tr("all nodes to be healthy"), healthy, stalled_after=HEALTHY_LIMIT, poll=0.1):
@@ -264,6 +273,8 @@ def _sentinel_problem(
 def _node_problem(view: NodeView | Unreachable) -> str:
     if isinstance(view, Unreachable):
         return tr("does not answer ({reason})", reason=view.reason)
+    if view.syncing:
+        return tr("is still copying the data")
     if not view.link_up:
         return tr("has no link to its primary")
     if view.cluster is not None and not view.cluster.state_ok:

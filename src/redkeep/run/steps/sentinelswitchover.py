@@ -12,8 +12,8 @@ one test). So the old primary becomes a replica *before* another server is promo
    candidate could lose writes.
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
-Redkeep never undoes step 2: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
-script uses the same protocol (``hostscripts/switchover.sh``).
+REPLICAOF NO ONE could coincide with a promotion and give two primaries. So only ``abortedfailover.py`` undoes step 2.
+The hosts' stop script uses the same protocol (``hostscripts/switchover/main.sh``).
 
 Valkey 9's SENTINEL FAILOVER name COORDINATED also loses nothing, but if that Sentinel dies midway, no server accepts
 writes for 41 to 71 s (measured).
@@ -28,13 +28,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.blockedreaders import closing_commands
 from redkeep.run.context import Context, reports_primary, role_of
+from redkeep.run.steps.abortedfailover import AbortedFailover, SwitchoverUndone
 from redkeep.run.steps.formeraddresses import forget_former_addresses
 from redkeep.run.steps.replicapriority import prefer_replica
 from redkeep.run.waiting import wait_for
@@ -94,7 +95,20 @@ async def sentinel_switchover(
             await _align_with_info(context, leader, new, 2 * rewrite_seconds)
             paused_at = await _pause_until_synced(context, old, new)
             await _demote_and_fail_over(context, sentinel, old, new, paused_at)
-        promoted = await _wait_for_promotion(context, old)
+        aborted = AbortedFailover(context, old, observed.views[old.name].run_id)
+        async with in_background(aborted.watch(PROMOTION_LIMIT)):
+            promoted = await _wait_for_promotion(context, old)
+        if promoted == old and aborted.gave_back:
+            await _unpause(context, old)
+            raise SwitchoverUndone(
+                tr(
+                    "the Sentinels did not promote {new}; {old} is the primary again, and no write was lost",
+                    new=new.name,
+                    old=old.name,
+                ),
+                where=context.spec.name,
+                next=tr("{check} shows why they have not done so", check=Run("check")),
+            )
         if promoted == old:
             return  # the candidate died, and the old primary has its role again; switchoverend.py reports that
         try:
@@ -142,13 +156,7 @@ async def _demote_and_fail_over(
         await _replicate_from(context, old, *new.announced)
         await sentinel.call("SENTINEL", "FAILOVER", context.spec.name)
     except RedkeepError as error:
-        context.note(
-            tr(
-                "{where}: {what}. The Sentinels will promote a replica in about half a minute",
-                where=error.where,
-                what=error.what,
-            )
-        )
+        context.note(joined(": ", [error.where, error.what]))
 
 
 async def _replicate_from(

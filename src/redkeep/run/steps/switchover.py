@@ -21,9 +21,10 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.switchover import choose_candidate, is_primary
+from redkeep.planning.switchover import MAX_LAG_BYTES, choose_candidate, is_primary, replicas_of
 from redkeep.run.blockedreaders import closing_commands, pause_for_readers
 from redkeep.run.context import Context, in_failover, reports_primary, role_of
+from redkeep.run.replicas import wait_until_close
 from redkeep.run.steps.cluster import cluster_id
 from redkeep.run.steps.processes import spawn_gate
 from redkeep.run.steps.replicapriority import set_priorities
@@ -60,6 +61,19 @@ async def switch_over(context: Context, step: Step) -> None:
         # the plan's observation might be stale, so check the candidate again
         views = await context.fleet.views(context.desired.all_nodes)
         observed = Observed(context.observed.hosts, views)
+        linked = [
+            n
+            for n in replicas_of(context.desired, observed, old, leaving=True)
+            if observed.views[n.name].link_up
+        ]
+        awaited = [n for n in linked if n == new or context.desired.sentinels]
+        await wait_until_close(context, old, awaited)
+        if any(
+            observed.views[old.name].offset - observed.views[n.name].offset > MAX_LAG_BYTES
+            for n in awaited
+            if old.name in observed.views
+        ):
+            observed = Observed(context.observed.hosts, await context.fleet.views(context.desired.all_nodes))
         choose_candidate(context.desired, observed, old, to=new.name, one_way=bool(step.args.get("one_way")))
         if context.spec.mode == "cluster":
             await _wait_until_known_as_replica(context, observed, old, new)

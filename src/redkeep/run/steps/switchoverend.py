@@ -16,6 +16,8 @@ from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import is_primary
 from redkeep.run.context import Context
+from redkeep.run.replicas import wait_for_full_syncs
+from redkeep.run.steps.abortedfailover import SwitchoverUndone
 from redkeep.run.steps.sentinelswitchover import sentinels_agree, sentinels_idle
 from redkeep.run.waiting import Pending, wait_for
 
@@ -27,10 +29,6 @@ RECOVERY_LIMIT = 5.0
 Views = Mapping[str, NodeView | Unreachable]
 
 
-class SwitchoverUndone(EngineError):
-    """The new primary has lost its role again. There is nothing left to continue."""
-
-
 class SwitchoverEnd:
     """Follows the roles in a shard after ``new`` has replaced ``old``."""
 
@@ -38,6 +36,8 @@ class SwitchoverEnd:
         self.context, self.old, self.new = context, old, new
         #: server -> when it was first seen down, or unable to write to its disk
         self._failing_since: dict[str, float] = {}
+        #: the number of full syncs that were awaited; the time limit begins anew after one
+        self._moves = 0
 
     async def wait_for_sentinels(self) -> None:
         """Waits until all Sentinels report the new primary."""
@@ -53,11 +53,17 @@ class SwitchoverEnd:
     async def wait_for_replicas(self) -> None:
         """Waits until the shard's working servers replicate from the new primary, and the Sentinels are idle."""
         waiting: list[str] = []
+        shard = [n for n in self.context.desired.all_servers if n.shard == self.new.shard]
 
         async def settled() -> bool:
             views = await self._read_roles()
             primary = views[self.new.name]
             if not isinstance(primary, NodeView) or primary.role != "primary":
+                return False
+            if not self._moves and await wait_for_full_syncs(
+                self.context, Observed({}, {n.name: views[n.name] for n in shard})
+            ):
+                self._moves += 1
                 return False
             behind = [
                 n.name
@@ -104,7 +110,7 @@ class SwitchoverEnd:
         self, condition: Callable[[], Awaitable[bool]], missing: Callable[[], str], *, poll: float
     ) -> None:
         async def probe() -> bool | Pending:
-            return await condition() or Pending(missing())
+            return await condition() or Pending(missing(), (self._moves,))
 
         if not await wait_for(
             tr("all nodes to learn the new roles"), probe, stalled_after=FOLLOW_LIMIT, poll=poll

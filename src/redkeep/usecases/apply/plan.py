@@ -43,6 +43,7 @@ from redkeep.planning.request import Request
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
 from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import primary_hints
+from redkeep.planning.synccost import plan_bytes
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
@@ -98,6 +99,8 @@ class PlanReport(Value):
     #: estimated amount of data that moves between shards (``moves``), and that new replicas copy (``copies``)
     moves: TransferSize
     copies: TransferSize
+    #: the bytes that cross networks: 0 for only the writes that restarting servers miss; ``None`` if no data does
+    between_networks: int | None = None
     #: the servers of each shard, beginning with the primary; empty unless the deployment is new
     shards: tuple[tuple[str, ...], ...] = ()
     #: empty unless the deployment is new
@@ -161,7 +164,7 @@ class PlanReport(Value):
     def as_json(self) -> dict[str, Any]:
         return {
             "steps": [s.as_json() for s in self.plan],
-            **self.as_dict("survives", "suggestions", "applications", "moves", "copies"),
+            **self.as_dict("survives", "suggestions", "applications", "moves", "copies", "between_networks"),
             "addresses": self.address_reason,
             **self.as_dict("tls", "clear_text"),
             "security_group": [r.as_json() for r in self.firewall_rules],
@@ -320,6 +323,7 @@ def plan_report(
         restoring=bool(restore),
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
+        between_networks=plan_bytes(state, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in state.placement.shards),
         sentinels=() if existing else tuple(n.name for n in state.placement.sentinels),
     )

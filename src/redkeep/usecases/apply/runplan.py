@@ -10,10 +10,12 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
+from redkeep.model.health import NO_FULL_SYNC
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Unreachable
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
+from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.nextstart import repair_lacks_room, room_request
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
@@ -150,11 +152,12 @@ async def run_plan(
 async def wait_for_checks(
     deployment: Session, state: State, emit: Emit, edit: TakeBack | None = None
 ) -> tuple[State, Plan, list[Check]]:
-    """Waits up to ``_READY_SECONDS`` seconds for all checks to pass.
+    """Waits up to ``_READY_SECONDS`` seconds for all checks to pass, and longer while a full sync makes progress.
 
     The returned plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
     """
-    began = time.monotonic()
+    began = moved = time.monotonic()
+    received: dict[str, int] = {}
     if announced := [node.name for node in hung_nodes(state)]:
         text = tr(
             "waiting up to {seconds:.0f} s for an answer from {nodes}. If it hangs, press Ctrl-C and run: "
@@ -176,9 +179,9 @@ async def wait_for_checks(
         )
         ready = all(c.ok for c in checks)
         # A server that did not answer got no steps, so plan again once it does.
-        if (ready and not silent_servers(state)) or time.monotonic() > began + _READY_SECONDS:
+        if (ready and not silent_servers(state)) or time.monotonic() > moved + _READY_SECONDS:
             return state, Plan(), checks
-        if not announced and not ready:
+        if not announced and not ready and not any(c.name == NO_FULL_SYNC for c in checks):
             announced = [c.name for c in checks if not c.ok]
             emit(
                 Note(
@@ -203,6 +206,9 @@ async def wait_for_checks(
             return state, plan, checks
         for name, failure in (await load_failures(deployment.fleet, state.desired, state.observed)).items():
             require_loadable(state.desired, state.observed, state.desired.node(name), failure)
+        for name, sync in full_syncs(state.desired, state.observed).items():
+            if sync.done > received.get(name, 0):  # a sync that starts over is no progress
+                received[name], moved = sync.done, time.monotonic()
 
 
 def silent_servers(state: State) -> set[str]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from datetime import datetime
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
@@ -21,9 +21,8 @@ from redkeep.run.context import Context
 from redkeep.run.session import Session
 from redkeep.run.steps.refill import admit
 from redkeep.usecases.apply.risks import confirm_risk
+from redkeep.usecases.newerstore import Look, newer_in_store
 
-#: Returns shard -> the Unix time up to which the store has its data; 0 for none. Empty if no host can read the store.
-Look = Callable[[Session, State, Sequence[Refill]], Awaitable[Mapping[int, int]]]
 #: Brings a shard's data to its new primary, and returns that time.
 Fetch = Callable[[Session, State, Context, Refill], Awaitable[int]]
 
@@ -49,15 +48,20 @@ class Store:
         self._seconds = dict.fromkeys((each.node.shard for each in waiting), 0)
         if waiting and deployment.spec.backup:
             self._seconds = dict(await self.look(deployment, state, waiting))
+        members = {node.shard: node for node in state.desired.servers}
+        copies = (
+            _successor(state, n, promoted.get(shard)) for shard, n in members.items() if shard not in refilled
+        )
+        newer = await newer_in_store(self.look, deployment, state, [node for node in copies if node])
         return tuple(
             tr(
                 "shard {shard}: {fate}",
                 shard=shard + 1,
                 fate=self._fate(refilled[shard])
                 if shard in refilled
-                else _copy(state, node, promoted.get(shard)),
+                else joined(". ", filter(None, [_copy(state, node, promoted.get(shard)), newer.get(shard)])),
             )
-            for shard, node in sorted({node.shard: node for node in state.desired.servers}.items())
+            for shard, node in sorted(members.items())
         )
 
     def _fate(self, refill: Refill) -> str:
@@ -102,6 +106,18 @@ class Store:
             self._seconds[node.shard] = second
             await self.confirm_empty(deployment, state, context.approve)
         await admit(context, step)
+
+
+def _successor(state: State, member: DesiredNode, promoted: str | None) -> DesiredNode | None:
+    """Returns the copy that is to become the shard's primary, unless a primary survives."""
+    desired, observed = state.desired, state.observed
+    shard = [node for node in desired.all_servers if node.shard == member.shard]
+    if any(is_primary(observed, node) and observed.views[node.name].keys for node in shard):
+        return None
+    if promoted:
+        return desired.node(promoted)
+    stopped = (n for n in shard if n.name not in observed.views and is_set_up(desired, observed, n))
+    return best_replica(desired, observed, member) or next(stopped, None)
 
 
 def _copy(state: State, member: DesiredNode, promoted: str | None) -> str:

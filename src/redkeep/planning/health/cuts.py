@@ -1,0 +1,56 @@
+"""A cut in the network between hosts that all answer Redkeep. It is the one cause of what their nodes report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from redkeep.messages import joined, tr
+from redkeep.model.advice import Run
+from redkeep.model.finding import listed
+from redkeep.model.health import HOSTS_CONNECT, MATCHES_FILE, ONE_PRIMARY, Condition
+from redkeep.planning.desired import Desired
+from redkeep.planning.placing.probes import Probe
+
+
+def sides(probes: Iterable[Probe]) -> list[list[str]]:
+    """Returns the groups of hosts between which no connection works in either direction, the smallest first."""
+    probes = list(probes)
+    group = {probe.source: frozenset([probe.source]) for probe in probes}
+    for probe in probes:
+        if probe.passed and probe.target in group:
+            merged = group[probe.source] | group[probe.target]
+            group |= dict.fromkeys(merged, merged)
+    return sorted((sorted(hosts) for hosts in set(group.values())), key=lambda hosts: (len(hosts), hosts))
+
+
+def with_cut(
+    desired: Desired, conditions: Sequence[Condition], parts: Sequence[Sequence[str]]
+) -> list[Condition]:
+    """Adds the cut. Its effects keep their answers, but only those on writes keep their texts."""
+    networks = {host.name: host.network for host in desired.spec.hosts}
+
+    def named(hosts: Sequence[str]) -> str:
+        network = networks.get(hosts[0])
+        is_whole = network and set(hosts) == {host for host in networks if networks[host] == network}
+        return listed(hosts) + (f" ({network})" if is_whole else "")
+
+    def as_effect(condition: Condition) -> Condition:
+        if condition.answer == "yes" or condition.stops:
+            return condition
+        if condition.topic == "writes" or condition.name == ONE_PRIMARY:
+            return replace(condition, follows=HOSTS_CONNECT, command=Run("check"))
+        is_effect = condition.topic in ("failover", "nodes") or condition.name == MATCHES_FILE
+        return replace(condition, text="") if is_effect else condition
+
+    text = tr(
+        "the network is cut between {one} and {other}: these hosts run, but cannot connect to each other. Check the "
+        "security groups and the link between the clouds. The nodes then reconnect by themselves",
+        one=joined("; ", map(named, parts[:-1])),
+        other=named(parts[-1]),
+    )
+    cut_off = frozenset(node.name for hosts in parts[:-1] for host in hosts for node in desired.on(host))
+    return [
+        Condition("nodes", HOSTS_CONNECT, "no", text, by_hand=True, stops=cut_off),
+        *map(as_effect, conditions),
+    ]
