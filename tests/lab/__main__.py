@@ -1,4 +1,4 @@
-"""``python -m tests.lab prepare`` builds the images. ``python -m tests.lab a11 a12=trixie`` starts a lab."""
+"""``python -m tests.lab prepare`` builds the images. ``python -m tests.lab [--poor] a11 a12=trixie`` starts a lab."""
 
 from __future__ import annotations
 
@@ -14,8 +14,12 @@ def main(arguments: list[str]) -> None:
     if arguments == ["prepare"]:
         prepare(DISTRIBUTIONS)
         return
+    poor, arguments = "--poor" in arguments, [word for word in arguments if word != "--poor"]
+    if not arguments:
+        sys.exit(__doc__)
     default = next(iter(DISTRIBUTIONS))
-    with Lab({word.partition("=")[0]: word.partition("=")[2] or default for word in arguments}) as lab:
+    hosts = {word.partition("=")[0]: word.partition("=")[2] or default for word in arguments}
+    with Lab(hosts, poor=poor) as lab:
         for host in lab.hosts.values():
             print(f"{host.name}  {host.distribution:9} private {host.private:12} public {host.public}")
         print(
@@ -25,6 +29,4 @@ def main(arguments: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2:
-        sys.exit(__doc__)
     main(sys.argv[1:])

@@ -25,23 +25,23 @@ def lab_groups(instance: str) -> list[Path]:
     return [parents[kind] / f"{_PREFIX}{instance}" for kind in sorted(parents)]
 
 
-def memory_group(instance: str) -> Path:
-    if not (parent := _memory_parent()):
-        raise LabUnavailable("a limit on memory needs the memory controller of cgroup v1")
+def limiting_group(controller: str, instance: str) -> Path:
+    if not (parent := _parent_in(controller)):
+        raise LabUnavailable(f"these hosts need the {controller} controller of cgroup v1")
     return parent / f"{_PREFIX}{instance}"
 
 
-def _memory_parent() -> Path | None:
+def _parent_in(controller: str) -> Path | None:
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, kind, path = line.split(":", 2)
-        if kind == "memory" and os.access(parent := Path(f"/sys/fs/cgroup/memory{path}"), os.W_OK):
+        if kind == controller and os.access(parent := Path(f"/sys/fs/cgroup/{controller}{path}"), os.W_OK):
             return parent
     return None
 
 
 def sweep() -> None:
     """Removes the empty groups of labs whose pytest has exited and whose cleanup process (keeper.py) was killed."""
-    for parent in filter(None, [*dict(_hierarchies()).values(), _memory_parent()]):
+    for parent in filter(None, [*dict(_hierarchies()).values(), _parent_in("memory"), _parent_in("blkio")]):
         for group in parent.glob(f"{_PREFIX}*-*"):
             owner_pid = group.name.removeprefix(_PREFIX).split("-")[0]
             if owner_pid.isdigit() and not Path("/proc", owner_pid).exists():

@@ -6,14 +6,15 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 from .errors import LabError, output_of
-from .facts import CLIENT, CLIENT_ADDRESS, INTERNET, ROUTERS, Host
+from .facts import CLIENT, CLIENT_ADDRESS, INTERNET, PACKAGE_SERVER, ROUTERS, Host
 from .machine import Machine
 from .namespaces import within_lab
-from .network import Network
+from .network import Network, Sent
 
 _DELAY_LINE_SCRIPT = Path(__file__).with_name("wire.py")
 
@@ -48,6 +49,36 @@ class NetworkFaults:
         element = self._pairs(source, target, one_way)
         for router in ROUTERS.values():
             self._network.nft(router, _removal_of(element))
+
+    def cut_clouds(self) -> None:
+        """Silently drops all packets between the two clouds. The client still reaches both."""
+        rule = f'oifname "wan" ip daddr != {{ {CLIENT_ADDRESS}, {PACKAGE_SERVER} }} drop'
+        for router in ROUTERS.values():
+            self._network.nft(router, f"add rule inet lab clouds {rule}\n")
+
+    def heal_clouds(self) -> None:
+        for router in ROUTERS.values():
+            self._network.nft(router, "flush chain inet lab clouds\n")
+
+    def limit(self, mbit: float) -> None:
+        """Limits what each host sends over its public address, in Mbit/s, also after a reboot. 0 ends the limit."""
+        if mbit != self._network.mbit:
+            self._network.mbit = mbit
+            for name in self._hosts:
+                self._network.shape(name)
+
+    @contextmanager
+    def unlimited(self) -> Iterator[None]:
+        """Lifts the ``limit`` for a `with` block."""
+        before = self._network.mbit
+        self.limit(0)
+        try:
+            yield
+        finally:
+            self.limit(before)
+
+    def sent(self, name: str) -> Sent:
+        return self._network.sent(self._hosts[name])
 
     def forward(self, host: Host, public: str) -> None:
         """Routes a new public address to a host, and removes the old one."""
@@ -197,6 +228,10 @@ cp -a . "$1/"
 
     def free_system(self, name: str) -> None:
         self._machine_of(name).set_full(False)
+
+    def stall(self, name: str) -> None:
+        """Keeps a slow disk busy for a second, and returns afterwards. An fsync waits meanwhile."""
+        self._machine_of(name).stall_disk()
 
     def _inside(self, name: str, script: str, *arguments: str) -> None:
         output_of(self._machine_of(name).command("sh", "-c", script, "sh", *arguments), timeout=60)

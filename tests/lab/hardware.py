@@ -1,7 +1,8 @@
-"""What a container lacks: a disk that loses what was not synced, and a limit on memory."""
+"""What a container lacks: a disk that loses what was not synced, a slow disk, and a limit on memory."""
 
 import fcntl
 import os
+import random
 import shutil
 import struct
 import threading
@@ -17,6 +18,10 @@ MAKE_EXT4 = (
 )
 #: What the kernel of a virtual machine with 1 GB takes from MemTotal.
 KERNEL_BYTES = 130 << 20
+#: What a slow disk writes in a second.
+SLOW_DISK_BYTES = 20 << 20
+#: The mean time between two stalls of one slow disk.
+_STALL_EVERY_S = 20
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 
 
@@ -60,6 +65,25 @@ def reporting_memory(machines):
                     machine.write_meminfo()
 
     thread = threading.Thread(target=report, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+@contextmanager
+def stalling_disks(machines):
+    """Stalls one disk after another at random times, as other customers of a cloud do."""
+    ended = threading.Event()
+
+    def stall():
+        while not ended.wait(random.uniform(0, 2 * _STALL_EVERY_S / len(machines))):
+            with suppress(LabError):  # the host is off
+                random.choice(machines).stall_disk()
+
+    thread = threading.Thread(target=stall, daemon=True)
     thread.start()
     try:
         yield

@@ -26,7 +26,7 @@ from . import cgroups, hardware, keeper
 from .bases import image_of, prepare, served_to
 from .clock import set_clock
 from .errors import LabError, LabUnavailable
-from .facts import CLIENT, DEFAULT_HOSTS, INTERNET, PACKAGE_SERVER, Host, hosts_of
+from .facts import CLIENT, DEFAULT_HOSTS, INTERNET, PACKAGE_SERVER, ROUTERS, Host, hosts_of
 from .faults import DiskFaults, NetworkFaults
 from .machine import Machine
 from .namespaces import call_in_network, network, network_path, within_lab, within_network
@@ -38,6 +38,9 @@ from .ssh import Ssh
 T = TypeVar("T")
 
 _PREFIX = "redkeep-lab-"
+_POOR_MBIT, _POOR_ROUND_TRIP_MS = 2, 30
+#: A primary may wait five minutes for its replica.
+_SHUTDOWN_S = 480
 
 
 class Lab:
@@ -51,12 +54,16 @@ class Lab:
         shared: str = "",
         real_disks: bool = False,
         memory: int = 0,
+        poor: bool = False,
     ) -> None:
         """Builds missing images, starts the hosts, and waits until SSH answers on all of them.
 
         ``shared`` is a path at which all hosts have the same disk of 64 MB, as with NFS. With ``real_disks``, a power cut
         loses what was not synced. ``memory`` is each host's MemTotal in bytes, and implies ``real_disks``.
+        ``poor`` gives the cheapest servers of two clouds: thin links, slow real disks, and 1 GB of memory.
         """
+        self.poor = poor
+        memory = memory or (hardware.ONE_GB if poor else 0)
         self._real_disks, self._memory = real_disks or bool(memory), memory
         reason = why_unavailable() or (self._real_disks and hardware.why_no_real_disks())
         if reason:
@@ -66,12 +73,13 @@ class Lab:
         prepare(host.distribution for host in self.hosts.values())
         cgroups.sweep()
         self._instance = f"{os.getpid()}-{secrets.token_hex(3)}"
-        limited = [cgroups.memory_group(self._instance)] if memory else []
+        controllers = ["blkio"] * poor + ["memory"] * bool(memory)
+        limited = [cgroups.limiting_group(name, self._instance) for name in controllers]
         self.directory = Path(tempfile.gettempdir()) / f"{_PREFIX}{self._instance}"
         self._lock = claim_directory(self.directory)
         self._groups = [*cgroups.lab_groups(self._instance), *limited]
         self._keeper = self._start_keeper()
-        self._children = ExitStack()
+        self._children, self._stalls = ExitStack(), ExitStack()
         try:
             self._build()
         except BaseException:
@@ -98,6 +106,7 @@ class Lab:
                 logs / f"{name}.log",
                 real_disk=self._real_disks,
                 memory=self._memory,
+                slow_disk=self.poor,
             )
             for name, host in self.hosts.items()
         }
@@ -112,11 +121,16 @@ class Lab:
             machine.boot()
         if self._memory:
             self._children.enter_context(hardware.reporting_memory(self._machines.values()))
+        if self.poor:
+            self.network.limit(_POOR_MBIT)
+            self.network.delay(_POOR_ROUND_TRIP_MS, ROUTERS["b"])
+            self._stalls.enter_context(hardware.stalling_disks(list(self._machines.values())))
         self.ssh.write_client_files(self.hosts.values())
         self.wait_ready()
 
     def close(self) -> None:
         """Stops the lab and waits until its processes, control groups and directory are gone."""
+        self._stalls.close()
         if self._keeper.stdin is not None:
             self._keeper.stdin.close()
         try:
@@ -200,7 +214,7 @@ class Lab:
     def shut_down(self, name: str) -> None:
         """Shuts a host down as ``poweroff`` does, and waits until it is off."""
         self.exec(name, "systemctl poweroff", check=False)
-        deadline = time.monotonic() + 180
+        deadline = time.monotonic() + _SHUTDOWN_S
         while self._machine(name).is_on:
             if time.monotonic() > deadline:
                 raise LabError(f"{name} does not shut down")

@@ -53,10 +53,21 @@ class Machine:
     """Powers one host on and off, and runs commands in it without SSH. ``keeper`` is the PID of keeper.py."""
 
     def __init__(
-        self, host: Host, keeper: int, groups: Sequence[Path], console: Path, *, real_disk: bool, memory: int
+        self,
+        host: Host,
+        keeper: int,
+        groups: Sequence[Path],
+        console: Path,
+        *,
+        real_disk: bool,
+        memory: int,
+        slow_disk: bool,
     ) -> None:
-        """With ``memory``, in bytes, the last of the ``groups`` is that of the memory controller."""
-        self._real_disk, self._memory = real_disk, memory
+        """With ``memory``, in bytes, the last of the ``groups`` is that of the memory controller.
+
+        With ``slow_disk``, the one before it is that of the blkio controller.
+        """
+        self._real_disk, self._memory, self._slow_disk = real_disk, memory, slow_disk
         self._mount_root: list[str] = []
         self.host = host
         self.console = console
@@ -90,6 +101,8 @@ class Machine:
         make = hardware.MAKE_EXT4 if self._real_disk else 'mount -t tmpfs -o mode=0755,size=90% tmpfs "$1"'
         script = f'mkdir "$1" && {make} && shift && mkdir "$@"'
         output_of(within_lab(self._keeper, "sh", "-c", script, "sh", self._disk, *directories))
+        if self._slow_disk:
+            (self.root.parent / "neighbour").write_bytes(bytes(hardware.SLOW_DISK_BYTES))
         self._lower = lower
         self._mount_overlay("up", "work")
         self._set_up(ssh)
@@ -161,15 +174,24 @@ class Machine:
         output_of(within_lab(self._keeper, "sh", "-c", f"{copy} && {hardware.MOUNT_EXT4}", "sh", self._disk))
         output_of(within_lab(self._keeper, *self._mount_root))
 
+    def stall_disk(self) -> None:
+        """Queues the writes of one second. The limit itself never changes, so a killed lab has nothing to undo."""
+        if not self._slow_disk:
+            raise LabError("only a poor lab has slow disks")
+        write = f"dd if=/dev/zero bs={hardware.SLOW_DISK_BYTES} count=1 oflag=direct conv=notrunc,nocreat"
+        script = f'echo 0 >"$1/cgroup.procs" && exec {write} of="$2/neighbour"'
+        output_of(within_lab(self._keeper, "sh", "-c", script, "sh", str(self._groups[-2]), self._disk))
+
     def mount_shared(self, path: str) -> None:
         """Mounts the disk that all hosts of the lab share."""
         script = """
 set -e
 mkdir -p /run/shared "$1"
-mountpoint -q /run/shared || mount -t tmpfs -o size=64M tmpfs /run/shared
+mountpoint -q /run/shared || mount -t tmpfs -o "size=$2" tmpfs /run/shared
 mount --bind /run/shared "$1"
 """
-        output_of(within_lab(self._keeper, "sh", "-c", script, "sh", f"{self._disk}/root{path}"))
+        size = "1G" if self._slow_disk else "64M"  # a poor lab has more data
+        output_of(within_lab(self._keeper, "sh", "-c", script, "sh", f"{self._disk}/root{path}", size))
 
     def set_full(self, full: bool) -> None:
         """Leaves no free space on the host's disk, or gives it back. This works while the host is off too."""
@@ -205,6 +227,10 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
         if self._memory:
             (self._groups[-1] / "memory.limit_in_bytes").write_text(str(self._memory - hardware.KERNEL_BYTES))
             nspawn.append(f"--bind={_KERNEL_FILES_AT}/meminfo:/proc/meminfo")
+        if self._slow_disk:
+            device = self.root.parent.stat().st_dev
+            limit = f"{os.major(device)}:{os.minor(device)} {hardware.SLOW_DISK_BYTES}"
+            (self._groups[-2] / "blkio.throttle.write_bps_device").write_text(limit)
         nspawn += ["systemd.unit=multi-user.target"]
         with self.console.open("ab") as console:
             self._process = subprocess.Popen(

@@ -7,10 +7,12 @@ address exists only on the router (1:1 NAT), as in a real cloud.
 
 from __future__ import annotations
 
+import json
 import socket
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
+from typing import NamedTuple
 
 from .errors import output_of
 from .facts import (
@@ -19,6 +21,7 @@ from .facts import (
     INTERNET,
     PACKAGE_SERVER,
     PRIVATE_NETS,
+    PUBLIC_NET,
     ROUTER_ADDRESSES,
     ROUTERS,
     Cloud,
@@ -37,12 +40,24 @@ OPEN_PORTS = (22, *chain.from_iterable(_SERVICES))
 """Ports that the security group opens to the internet by default."""
 
 
+class Sent(NamedTuple):
+    """The bytes of the IP packets that a host has sent since the lab started."""
+
+    #: to the public addresses of hosts, also in its own cloud
+    hosts: int
+    #: to the client and the package server
+    outside: int
+    #: to private addresses
+    private: int
+
+
 class Network:
     """The wires, routers and addresses of one lab."""
 
     def __init__(self, keeper: int, hosts: Mapping[str, Host]) -> None:
         self._keeper = keeper
         self._hosts = hosts
+        self.mbit: float = 0
 
     def build(self) -> None:
         """Creates the network, except for the hosts' namespaces, which are created at each boot."""
@@ -80,6 +95,29 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
         )
         self.sysctl(router, {f"net.ipv4.neigh.{port}.proxy_delay": 0})
         self.ip(router, [f"link set {port} up", f"route add {host.private}/32 dev {port} src {gateway}"])
+        if self.mbit:
+            self.shape(host.name)
+
+    def shape(self, name: str) -> None:
+        """Limits what a host sends to public addresses to ``mbit``.
+
+        The queue is on the host's interface, because hairpin traffic does not pass the router's ``wan``.
+        """
+        script = "tc qdisc delete dev eth0 root 2>/dev/null; set -e"
+        if self.mbit:
+            script += f"""
+tc qdisc add dev eth0 root handle 1: htb
+tc class add dev eth0 parent 1: classid 1:1 htb rate 10gbit quantum 60000
+tc qdisc add dev eth0 parent 1:1 tbf rate {self.mbit}mbit burst 16k latency 200ms
+tc filter add dev eth0 parent 1: protocol ip u32 match ip dst {PUBLIC_NET}.0/24 flowid 1:1
+"""
+        output_of(within_lab(self._keeper, "ip", "netns", "exec", name, "sh", "-c", script))
+
+    def sent(self, host: Host) -> Sent:
+        argv = ["ip", "netns", "exec", ROUTERS[host.cloud], "nft", "--json", "list", "counters"]
+        rows = json.loads(output_of(within_lab(self._keeper, *argv)))["nftables"]
+        counts = {row["counter"]["name"]: row["counter"]["bytes"] for row in rows if "counter" in row}
+        return Sent(*(counts[f"{host.name}_{kind}"] for kind in Sent._fields))
 
     def readdress(self, before: Sequence[Host], after: Sequence[Host]) -> None:
         """Moves addresses among hosts of one cloud. Their open connections end."""
@@ -131,7 +169,7 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
         )
         public = [f"address add {host.public}/32 dev wan" for host in hosts]
         self.ip(router, [f"address add {net}.1/32 dev lo", f"route add unreachable {net}.0/24", *public])
-        self.nft(router, _ruleset(net, hosts))
+        self.nft(router, _ruleset(net, hosts) + _counters(net, hosts))
 
 
 def _forget_connections() -> None:
@@ -141,6 +179,22 @@ def _forget_connections() -> None:
         kernel.send(struct.pack("=IHHIIBBH", 20, delete, request_with_reply, 1, 0, socket.AF_INET, 0, 0))
         if error := struct.unpack_from("=i", kernel.recv(4096), 16)[0]:
             raise OSError(-error, "the router's connections cannot be deleted")
+
+
+def _counters(net: str, hosts: list[Host]) -> str:
+    """Returns the rules for ``Sent``. They come before NAT, so they see the address that the host has used."""
+    targets = {
+        "outside": f"{{ {CLIENT_ADDRESS}, {PACKAGE_SERVER} }}",
+        "hosts": f"{PUBLIC_NET}.0/24",
+        "private": f"{net}.0/24",
+    }
+    rules = "add chain inet lab sent { type filter hook prerouting priority raw; }\n"
+    for host in hosts:
+        for kind, target in targets.items():
+            counter, match = f"{host.name}_{kind}", f'iifname "v{host.name}" ip daddr {target}'
+            rules += f"add counter inet lab {counter}\n"
+            rules += f"add rule inet lab sent {match} counter name {counter} accept\n"
+    return rules
 
 
 def _ruleset(net: str, hosts: list[Host]) -> str:
@@ -171,11 +225,13 @@ table inet lab {{
     ct status dnat ip saddr {net}.0/24 snat ip to ip saddr map @outward
   }}
   chain loss {{ }}
+  chain clouds {{ }}
   chain forward {{
     type filter hook forward priority filter; policy drop;
     ip saddr @cut drop
     ip daddr @cut drop
     ip saddr . ip daddr @cut_pairs drop
+    jump clouds
     jump loss
     ct state established,related accept
     ct status dnat ip daddr . tcp dport @closed_ports drop

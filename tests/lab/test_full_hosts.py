@@ -58,7 +58,7 @@ def writing(site, counts):
 
 
 def kills_for_memory(lab):
-    files = list(cgroups.memory_group(lab._instance).rglob("memory.oom_control"))
+    files = list(cgroups.limiting_group("memory", lab._instance).rglob("memory.oom_control"))
     assert files
     return sum(int(file.read_text().split("oom_kill ")[1].split()[0]) for file in files)
 
