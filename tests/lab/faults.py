@@ -67,6 +67,12 @@ class NetworkFaults:
             for name in self._hosts:
                 self._network.shape(name)
 
+    def limit_private_too(self) -> None:
+        """From now on, the ``limit`` counts everything that a host sends."""
+        self._network.limited_targets = "0.0.0.0/0"
+        for name in self._hosts:
+            self._network.shape(name)
+
     @contextmanager
     def unlimited(self) -> Iterator[None]:
         """Lifts the ``limit`` for a `with` block."""

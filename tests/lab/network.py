@@ -58,6 +58,7 @@ class Network:
         self._keeper = keeper
         self._hosts = hosts
         self.mbit: float = 0
+        self.limited_targets = f"{PUBLIC_NET}.0/24"
 
     def build(self) -> None:
         """Creates the network, except for the hosts' namespaces, which are created at each boot."""
@@ -99,7 +100,7 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
             self.shape(host.name)
 
     def shape(self, name: str) -> None:
-        """Limits what a host sends to public addresses to ``mbit``.
+        """Limits what a host sends to the ``limited_targets`` to ``mbit``.
 
         The queue is on the host's interface, because hairpin traffic does not pass the router's ``wan``.
         """
@@ -109,7 +110,7 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
 tc qdisc add dev eth0 root handle 1: htb
 tc class add dev eth0 parent 1: classid 1:1 htb rate 10gbit quantum 60000
 tc qdisc add dev eth0 parent 1:1 tbf rate {self.mbit}mbit burst 16k latency 200ms
-tc filter add dev eth0 parent 1: protocol ip u32 match ip dst {PUBLIC_NET}.0/24 flowid 1:1
+tc filter add dev eth0 parent 1: protocol ip u32 match ip dst {self.limited_targets} flowid 1:1
 """
         output_of(within_lab(self._keeper, "ip", "netns", "exec", name, "sh", "-c", script))
 

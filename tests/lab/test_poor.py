@@ -14,7 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from . import CLIENT_ADDRESS
+from tests.histories.judges import within
+from tests.histories.resp import Login, ask, info
+
+from . import CLIENT_ADDRESS, ballast
+from .stopwatch import Stopwatch
 
 #: Two seconds at 2 Mbit/s.
 SIZE = 500_000
@@ -83,6 +87,25 @@ done
 """)
     times = lab.exec("a12", "systemd-run -q --pipe bash /srv/fsync.sh", timeout=300).stdout.split()
     print("the last times of fsync, in microseconds:", times[-5:])
+
+
+def test_ballast_makes_a_sync_slow_and_the_stopwatch_waits_for_it(fresh_lab):
+    lab = fresh_lab(["a11", "a12"], layers=["redis"], poor=True)
+    lab.network.limit_private_too()
+    options = "--port 7000 --dir /srv --protected-mode no --appendonly yes --repl-diskless-sync-delay 0"
+    for host in lab.hosts:
+        lab.exec(host, f"systemd-run redis-server {options}")
+    primary, replica = ((host.public, 7000) for host in lab.hosts.values())
+    with lab.inside():
+        assert within(60, lambda: info(primary, Login()) and info(replica, Login()))
+        ballast.load(lab, [primary], Login(), megabytes=3)
+        assert int(info(primary, Login(), 30)["aof_base_size"]) > 3e6
+        stopwatch, began = Stopwatch(lab), time.monotonic()
+        ask(replica, Login(), "REPLICAOF", lab["a11"].private, 7000)
+        while info(replica, Login()).get("master_link_status") != "up":
+            assert stopwatch.seconds() < 60
+            time.sleep(0.5)
+    assert time.monotonic() - began > max(11, stopwatch.seconds() + 4)
 
 
 def test_a_lab_that_is_killed_during_a_stall_leaves_nothing(fresh_lab):
