@@ -1,0 +1,36 @@
+"""The time up to which a replica has all writes, in Python and in the hosts' script."""
+
+import pytest
+from tests.bash import call
+
+from redkeep.model.dataage import parse_heard
+
+OLD, NEW = "a" * 40, "b" * 40
+MARKS = f"{NEW},900,1180 {NEW},500,1120 {OLD},300,1060 {OLD},100,1000"
+FILE = "/base/6379/data/kept/current/state"
+
+
+@pytest.mark.parametrize(
+    ("history", "offset", "second"), [(NEW, 900, 1179), (NEW, 899, 1119), (OLD, 999, 1059), (OLD, 99, None)]
+)
+def test_only_a_reached_offset_of_the_same_history_counts(history, offset, second):
+    info = {"master_replid": history, "master_repl_offset": str(offset)}
+    assert parse_heard([f"{FILE}:HEARD {MARKS}"])["6379"].complete_until(info) == second
+    code = 'if read_time_of "$@"; then echo "$VALUE"; else echo None; fi'
+    assert call("keep", code, history, str(offset), MARKS)[1].strip() == str(second)
+
+
+def test_an_earlier_history_counts_up_to_its_fork():
+    info = {
+        "master_replid": NEW,
+        "master_repl_offset": "400",
+        "master_replid2": OLD,
+        "second_repl_offset": "201",
+    }
+    assert parse_heard([f"{FILE}:HEARD {MARKS}"])["6379"].complete_until(info) == 999
+
+
+def test_the_last_result_does_not_hold_for_a_restarted_replica():
+    heard = parse_heard([f"{FILE}:CURRENT 950", f"{FILE}:HEARD 1,f"])["6379"]
+    assert heard.complete_until({"master_link_down_since_seconds": "5"}) == 950
+    assert heard.complete_until({"master_link_down_since_seconds": "-1"}) is None
