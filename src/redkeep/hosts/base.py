@@ -34,6 +34,8 @@ _UPLOAD_TIMEOUT_SECONDS = 600.0
 _SLOWEST_BYTES_PER_SECOND = 8000
 #: Exit status of our own scripts for "there is no such file" (EX_NOINPUT of sysexits.h).
 _STATUS_NO_FILE = 66
+#: The statuses after SIGKILL, of a shell and of the process itself. The output of such a command is no answer.
+_KILLED = (137, -9)
 
 
 class Result(Value):
@@ -161,11 +163,11 @@ class Host(ABC):
         """Runs a POSIX shell script (``sh -c``), as root by default (with sudo if the login is not root).
 
         Pass secrets in ``stdin``. If ``check`` is true, a non-zero status raises ``CommandFailed``. After ``timeout``
-        seconds, the command is terminated and ``CommandFailed`` is raised. Errors show ``title``, or else the first
-        line of the script.
+        seconds, the command is terminated and ``CommandFailed`` is raised, as it is if the command is killed. Errors
+        show ``title``, or else the first line of the script.
         """
         result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
-        if result.timed_out or (check and not result.ok):
+        if result.timed_out or result.status in _KILLED or (check and not result.ok):
             raise self._failure(title or script, result, timeout)
         return result
 
@@ -220,6 +222,9 @@ class Host(ABC):
                 subject=subject,
             )
             hint = tr("find out why the host is slow (top, dmesg), then run the command again")
+        elif result.status in _KILLED:
+            what = tr("a command was killed, perhaps for lack of memory: {subject}", subject=subject)
+            hint = tr("look at the host's memory (free -m, dmesg), then run the command again")
         else:
             reason = recognized(output.splitlines()[-1]) if output else tr("it printed no error")
             what = tr(

@@ -22,6 +22,7 @@ from redkeep.hostscripts import invocation, script
 from redkeep.messages import tr
 from redkeep.model.dataage import parse_heard
 from redkeep.model.finding import by_key
+from redkeep.model.neighbours import parse_neighbours
 from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import REFILL_MARK, HostFacts, Listener
 from redkeep.model.values import Value
@@ -218,6 +219,7 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         managed_files=_managed_files(parts["managed"]),
         certificates="\n".join(parts["certificates"]),
         kept=parse_kept("".join(parts["kept"]), name),
+        neighbours=parse_neighbours(parts["neighbours"]),
         heard=parse_heard(parts["marks"]),
         next_start=parse_next_start(parts, systemd=systemd),
         replaced_files=_replaced_files(parts["replaced"]),

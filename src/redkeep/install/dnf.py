@@ -34,7 +34,7 @@ class Dnf(Value):
     def parse_versions(self, output: str) -> tuple[str, ...]:
         """Returns the available versions, newest first. yum breaks long rows into two lines."""
         return newest_first(
-            re.findall(r"^[\w+-]+\.(?!src\b)\w+\s+((?:\d+:)?\d\S*-\S+)\s", output, re.MULTILINE)
+            re.findall(r"^[\w+-]+\.(?!src\b)\w+\s+((?:\d+:)?\d\S*-\S+)\s", output, re.MULTILINE), rpm=True
         )
 
     def streams_script(self, package: str, *, read_only: bool = False) -> str:
@@ -50,7 +50,7 @@ class Dnf(Value):
                     rf": {re.escape(package)}-\d+:(\S+)\.(?!src\b)\w+$", block, re.MULTILINE
                 ):
                     streams[version] = f"{package}:{stream[1]}"
-        return {version: streams[version] for version in newest_first(streams)}
+        return {version: streams[version] for version in newest_first(streams, rpm=True)}
 
     def install_script(
         self,

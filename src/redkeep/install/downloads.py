@@ -10,10 +10,12 @@ import base64
 import http.client
 import os
 import tempfile
+import time
 import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Collection
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import IO
 
@@ -49,6 +51,21 @@ def mirrored(name: str) -> str:
 async def read_text(url: str) -> str:
     """Raises ``EngineError``."""
     return (await asyncio.to_thread(_read, url, _MAX_LIST_BYTES)).decode("utf-8-sig", errors="replace")
+
+
+async def changed_at(url: str) -> float:
+    """Returns the Unix time of the file's last change, or 0 if that is unknown."""
+
+    def ask() -> float:
+        with _open(url) as response:
+            return parsedate_to_datetime(
+                getattr(response, "headers", {}).get("Last-Modified", "")
+            ).timestamp()
+
+    try:
+        return min(time.time(), await asyncio.to_thread(ask))
+    except _NETWORK_ERRORS:
+        return 0.0
 
 
 async def require_available(url: str, digests: Collection[str]) -> None:

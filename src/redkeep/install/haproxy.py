@@ -7,6 +7,7 @@ import re
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.install.package import PackageManager, package_manager
+from redkeep.install.packagequery import query_packages
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.proxy import OLDEST_HAPROXY
@@ -14,8 +15,8 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.endpoint import too_old
 
 _PACKAGE, _UNIT = "haproxy", "haproxy.service"
-#: Timeouts for listing packages, and for an installation, which might have to wait for another installation.
-_LIST_TIMEOUT_S, _INSTALL_TIMEOUT_S = 300.0, 1200.0
+#: An installation might have to wait for another installation.
+_INSTALL_TIMEOUT_S = 1200.0
 
 
 async def require_package(host: Host, facts: HostFacts, *, read_only: bool) -> PackageManager:
@@ -30,16 +31,15 @@ async def require_package(host: Host, facts: HostFacts, *, read_only: bool) -> P
         )
     for refresh in (False, True):
         listing = manager.versions_script(_PACKAGE, refresh=refresh, read_only=read_only)
-        versions = manager.parse_versions(
-            (await host.run(listing, check=False, timeout=_LIST_TIMEOUT_S)).stdout
-        )
-        if versions:
+        output, error = await query_packages(host, facts, listing)
+        if versions := manager.parse_versions(output):
             numbers = re.findall(r"\d+", versions[0].rpartition(":")[2])[:2]
             if tuple(map(int, numbers)) < OLDEST_HAPROXY:
                 raise too_old(".".join(numbers), where)
             return manager
     raise RefusedError(
-        tr("the endpoint needs HAProxy, but the host's repositories do not offer it, or do not answer"),
+        tr("the endpoint needs HAProxy, but the host's repositories do not offer it, or do not answer")
+        + (error and ": " + error),
         where=where,
         next=tr(
             "make this work on the host, then run {apply}: {command}",

@@ -6,13 +6,12 @@ distribution's own server already runs, Redkeep never changes it, and refuses an
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from redkeep.errors import CommandFailed, EngineError
+from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.hostscripts import script as script_text
@@ -27,6 +26,7 @@ from redkeep.install.installation import (
     other_sources_hint,
     version_matches,
 )
+from redkeep.install.packagequery import query_packages
 from redkeep.install.urls import without_logins
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -36,18 +36,11 @@ from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 
-#: Timeouts for listing packages, and for an installation, which might have to wait for another installation.
-_LIST_TIMEOUT_S, _INSTALL_TIMEOUT_S = 300.0, 1200.0
+#: An installation might have to wait for another installation.
+_INSTALL_TIMEOUT_S = 1200.0
 
 #: Builds a package manager's scripts and parses their output. Both classes have the same methods.
 PackageManager = Apt | Dnf
-
-#: Lines in which apt, dnf or yum say that they could not read a repository, the most specific kind first.
-_REPOSITORY_ERRORS = (
-    r"Status code: .*|Curl error .*|Failed to fetch .*|\S+: \[Errno .*|Could not retrieve mirrorlist .*",
-    r"Failed to download metadata.*|Cannot find a valid baseurl.*|There are no enabled repo.*|^E: .*",
-    r"Some index files failed.*|Errors during downloading metadata.*|Ignoring repositories.*",
-)
 
 
 class _Offer(Value):
@@ -228,10 +221,9 @@ async def _choose_version(job: Installation, manager: PackageManager, *, read_on
     matching = _matching(request, streams)
     if not _supported(matching) and isinstance(manager, Dnf) and manager.tool == "dnf":
         script = manager.streams_script(package, read_only=read_only)
-        result = await job.host.run(script, check=False, timeout=_LIST_TIMEOUT_S)
-        streams |= {
-            v: s for v, s in manager.parse_streams(result.stdout, package).items() if v not in streams
-        }
+        output, failure = await query_packages(job.host, job.facts, script)
+        streams |= {v: s for v, s in manager.parse_streams(output, package).items() if v not in streams}
+        error = error or failure
         matching = _matching(request, streams)
     if offer := _supported(matching):
         return replace(offer, list_error=error)
@@ -281,30 +273,18 @@ async def available_versions(
 ) -> tuple[tuple[str, ...], str]:
     """Returns the versions of a package, the default one first, and the error of a repository that could not be read."""
     script = manager.versions_script(package, refresh=refresh, read_only=read_only)
-    try:
-        result = await job.host.run(script, check=False, timeout=_LIST_TIMEOUT_S)
-    except CommandFailed:
-        raise job.failure(
-            tr(
-                "the package lists of {host} did not arrive within {seconds:.0f} s",
-                host=job.host.name,
-                seconds=_LIST_TIMEOUT_S,
-            )
-        ) from None
-    errors = (
-        re.search(pattern, f"{result.stderr}\n{result.stdout}", re.MULTILINE)
-        for pattern in _REPOSITORY_ERRORS
-    )
-    error = next((match[0] for match in errors if match), "")
-    # A repository's URL can contain a password.
-    return manager.parse_versions(result.stdout), without_logins(" ".join(error.split()))[:300]
+    output, error = await query_packages(job.host, job.facts, script)
+    return manager.parse_versions(output), error
 
 
 async def refreshed_versions(job: Installation, program: str) -> tuple[tuple[str, ...], str]:
-    """Like ``available_versions`` for the package of a program, from a temporary copy of the package lists."""
+    """Like ``available_versions`` for the package of a program. apt works on a temporary copy of its lists.
+
+    dnf uses its own cache, as its own timer does: building a new one takes most of its memory and time.
+    """
     manager = _usable_manager(job)
     name = manager.packages(job.request.flavor)[0] if program.endswith("-server") else program
-    return await available_versions(job, manager, name, refresh=True, read_only=True)
+    return await available_versions(job, manager, name, refresh=True, read_only=isinstance(manager, Apt))
 
 
 async def install_packages(job: Installation, manager: PackageManager, packages: Sequence[str]) -> None:
@@ -333,4 +313,6 @@ async def _distribution_server_runs(job: Installation, manager: PackageManager) 
     result = await job.host.run(
         f"systemctl is-active {shlex.join(manager.units(job.request.flavor))}", check=False
     )
+    if job.facts.systemd and not result.stdout.strip():
+        raise job.failure(tr("systemctl on {host} does not say which services run", host=job.host.name))
     return "active" in result.stdout.split()

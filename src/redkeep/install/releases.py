@@ -6,7 +6,8 @@ Each maker keeps a list with lines ``hash FILE sha256 DIGEST URL``. ``releases.t
 from __future__ import annotations
 
 import re
-from contextlib import suppress
+import time
+from contextlib import nullcontext, suppress
 from importlib.resources import files
 
 from redkeep.errors import EngineError
@@ -27,6 +28,9 @@ _ARCHIVES = {
     "valkey": "https://github.com/valkey-io/valkey/archive/refs/tags/{version}.tar.gz",
 }
 
+#: A copy of the list that is older might lack a fix.
+RECENT_S = 7 * 86400
+
 #: Version -> the hashes of its archive. Valkey has published two for one version.
 Hashes = dict[Version, set[str]]
 
@@ -39,10 +43,28 @@ class Release(Value):
     #: says that a newer release might exist, if no list could be read
     note: str = ""
 
-    @property
-    def url(self) -> str:
-        flavor, version = self.engine.flavor, self.engine.version
-        return downloads.mirrored(f"{flavor}-{version}.tar.gz") or _ARCHIVES[flavor].format(version=version)
+
+async def archive_url(release: Release) -> str:
+    """Returns where the archive can be downloaded. Raises ``EngineError``. The public mirrors of Redis have no Valkey."""
+    flavor, version = release.engine.flavor, release.engine.version
+    name, origin = f"{flavor}-{version}.tar.gz", _ARCHIVES[flavor].format(version=version)
+    url = downloads.mirrored(name) or origin
+    try:
+        await downloads.require_available(url, release.digests)
+    except EngineError as error:
+        with suppress(EngineError):
+            is_on_site = url != origin and not url.startswith("file:")
+            if is_on_site and isinstance(error, downloads.MissingFile) and not await _mirrored_list(flavor):
+                await downloads.require_available(origin, release.digests)
+                return origin
+        error.next += ". " + tr(
+            "Or download {url} elsewhere, put it into a folder as {file}, and set {variable} to that folder",
+            url=origin,
+            file=name,
+            variable=downloads.MIRROR_VARIABLE,
+        )
+        raise
+    return url
 
 
 def known(flavor: Flavor) -> Hashes:
@@ -74,7 +96,7 @@ async def find_release(request: EngineRequest) -> Release:
     url, failure = "", None
     if not any(wanted == str(version) for version in built_in):
         try:
-            listed_hashes, url = await published(flavor)
+            listed_hashes, url, _ = await published(flavor)
         except EngineError as error:
             failure = error
     newest = max(built_in)
@@ -125,16 +147,29 @@ async def find_release(request: EngineRequest) -> Release:
     )
 
 
-async def published(flavor: Flavor) -> tuple[Hashes, str]:
-    """Returns the mirror's list of hashes if it has one, else the maker's list, and the URL of that list."""
+async def published(flavor: Flavor) -> tuple[Hashes, str, float]:
+    """Returns a list of hashes, its URL, and the Unix time at which it was current; 0 if that is unknown.
+
+    That is the mirror's copy if it is recent, or if the makers' list cannot be read.
+    """
+    copy = await _mirrored_list(flavor)
+    if copy and time.time() - copy[2] < RECENT_S:
+        return copy
+    url = _LISTS[flavor]
+    with suppress(EngineError) if copy else nullcontext():
+        if hashes := _parse(await downloads.read_text(url), flavor):
+            return (copy[0] if copy else {}) | hashes, url, time.time()
+    if copy:
+        return copy
+    raise EngineError(tr("the answer is not a list of hashes"), where=url)
+
+
+async def _mirrored_list(flavor: Flavor) -> tuple[Hashes, str, float] | None:
     for url in filter(None, map(downloads.mirrored, (f"{flavor}-hashes", "README"))):
         with suppress(downloads.MissingFile):
             if hashes := _parse(await downloads.read_text(url), flavor):
-                return hashes, url
-    url = _LISTS[flavor]
-    if hashes := _parse(await downloads.read_text(url), flavor):
-        return hashes, url
-    raise EngineError(tr("the answer is not a list of hashes"), where=url)
+                return hashes, url, await downloads.changed_at(url)
+    return None
 
 
 def _parse(text: str, flavor: Flavor) -> Hashes:

@@ -34,7 +34,7 @@ from redkeep.install.installation import (
     is_requested,
     other_sources_hint,
 )
-from redkeep.install.releases import Release, find_release
+from redkeep.install.releases import Release, archive_url, find_release
 from redkeep.install.toolchain import Toolchain, packages_to_install, prepare_toolchain
 from redkeep.install.unpacking import unpack
 from redkeep.install.urls import shown
@@ -84,14 +84,14 @@ async def _forecast(job: Installation) -> Forecast:
         return Forecast(holder[1].engine)
     if request.is_official:
         release = await _release(job)
-        await downloads.require_available(release.url, release.digests)
+        url = await archive_url(release)
         engine = release.engine
         if release.note:
             notes.append(release.note)
         notes.append(
             tr(
                 "{url} is downloaded, and checked with the hash in {hash_source}",
-                url=shown(release.url),
+                url=shown(url),
                 hash_source=release.hash_source,
             )
         )
@@ -186,10 +186,8 @@ async def _build_here(job: Installation) -> Installed:
     host, request = job.host, job.request
     if request.is_official:
         release = await _release(job)
-        path, where = (
-            await downloads.download(release.url, release.digests, job.note),
-            shown(release.url),
-        )
+        url = await archive_url(release)
+        path, where = await downloads.download(url, release.digests, job.note), shown(url)
     else:
         path = _archive_path(request)
         where = str(path)

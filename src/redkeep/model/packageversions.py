@@ -10,8 +10,20 @@ from redkeep.model.engine import Version
 _Key = list[list[tuple[list[int], int]]]
 
 
+def _rpm_key(version: str) -> _Key:
+    """The order of rpmvercmp: separators do not count, and a number is newer than letters. rpm prints no epoch."""
+    ranks = {"~": 0, "": 1, "^": 2}
+    return [
+        [
+            ([4], int(word)) if word.isdecimal() else ([ranks.get(word, 3), *word.encode()], 0)
+            for word in re.findall(r"[0-9]{1,20}|[A-Za-z]+|[~^]|$", part)
+        ]
+        for part in version.rpartition(":")[2].rsplit("-", 1)
+    ]
+
+
 def _key(version: str) -> _Key:
-    """The order of deb-version(7), which also fits the revisions of RPMs. rpm prints no epoch, so that is left out."""
+    """The order of deb-version(7), without the epoch."""
     return [
         [
             ([-1 if c == "~" else ord(c) + 256 * (not c.isalpha()) for c in text] + [0], int(number or 0))
@@ -21,19 +33,20 @@ def _key(version: str) -> _Key:
     ]
 
 
-def is_newer(version: str, than: str) -> bool:
-    return _key(version) > _key(than)
+def is_newer(version: str, than: str, *, rpm: bool = False) -> bool:
+    key = _rpm_key if rpm else _key
+    return key(version) > key(than)
 
 
-def newest_fix(current: str, offered: Iterable[str]) -> str:
+def newest_fix(current: str, offered: Iterable[str], *, rpm: bool = False) -> str:
     """Returns the first of the ``offered`` versions with the same first two numbers, if it is newer. Otherwise empty."""
     series = _series(current)
     first = next((version for version in offered if series and _series(version) == series), "")
-    return first if first and is_newer(first, current) else ""
+    return first if first and is_newer(first, current, rpm=rpm) else ""
 
 
-def newest_first(versions: Iterable[str | Version]) -> tuple[str, ...]:
-    return tuple(sorted(set(map(str, versions)), key=_key, reverse=True))
+def newest_first(versions: Iterable[str | Version], *, rpm: bool = False) -> tuple[str, ...]:
+    return tuple(sorted(set(map(str, versions)), key=_rpm_key if rpm else _key, reverse=True))
 
 
 def _series(version: str) -> str:

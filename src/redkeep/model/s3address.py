@@ -25,6 +25,7 @@ _BUCKET_HOST = re.compile(
     r"(?P<bucket>.+?)\.(?P<endpoint>"
     r"cos(?:-internal)?\.[\w-]+\.(?:myqcloud\.com|tencentcos\.cn)"
     r"|(?:s3\.)?oss-[\w-]+\.aliyuncs\.com"
+    r"|(?:s3\.)?[\w-]+\.oss\.aliyuncs\.com"  # for IPv4 and IPv6
     r"|obs\.[\w-]+\.myhuaweicloud\.(?:com|eu)"
     r"|tos-[\w-]+\.i?volces\.com"
     r"|s3(?:[.-][\w-]+){0,2}(?<!\.vpce)\.amazonaws\.com(?:\.cn)?)"

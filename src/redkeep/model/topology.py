@@ -18,6 +18,7 @@ from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.engine import Engine
 from redkeep.model.hostfirewall import HostFirewall
 from redkeep.model.kept import KeptCopy, oldest_first, with_missed_restores, with_valid_forks
+from redkeep.model.neighbours import Neighbour
 from redkeep.model.nextstart import NextStart
 from redkeep.model.process import ProcessFacts
 from redkeep.model.proxy import ProxyReport
@@ -291,6 +292,8 @@ class HostFacts(Value):
     next_start: NextStart = field(default_factory=NextStart)
     #: node folder, or a proxy's unit -> the names of the program and libraries that were replaced while it runs
     replaced_files: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: the other deployments of Redkeep on this host
+    neighbours: tuple[Neighbour, ...] = ()
     #: server folder -> the offsets that its primary had
     heard: Mapping[str, Heard] = field(default_factory=dict, repr=False)
 
@@ -344,6 +347,12 @@ class Observed(Value):
     def views(self) -> dict[str, NodeView]:
         """Views of the reachable nodes."""
         return {name: view for name, view in self.nodes.items() if isinstance(view, NodeView)}
+
+    def has_rpm(self, host: str) -> bool:
+        """Whether the packages of this host, or application host, are RPMs."""
+        proxy = self.proxies.get(host)
+        facts = proxy.facts if isinstance(proxy, ProxyView) else self.facts.get(host)
+        return facts is not None and facts.family != "apt" and "apt-get" not in facts.tools
 
     @property
     def kept(self) -> tuple[KeptCopy, ...]:

@@ -64,7 +64,7 @@ class Fix(Value):
             **self.as_dict("program", "available", "installed"),
             hosts=listed(self.hosts),
             source=source,
-            age=duration(max(0.0, now - self.seen)),
+            age=duration(max(0.0, now - self.seen)) if self.seen else "?",
         )
 
     @property

@@ -5,6 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from redkeep.model.neighbours import Neighbour
 from redkeep.model.values import Value
 
 _MIB = 1 << 20
@@ -47,9 +50,14 @@ def room_for_data(memory: int, copied: float = QUIET) -> int:
     return int(max(0, memory - host_needs(0).memory) / (1 + FRAGMENTATION + max(copied, QUIET)))
 
 
-def auto_limit(memory: int, servers: int) -> int:
-    """The maxmemory with which all servers of a host can save and be backed up at once, under any load."""
-    return max(1, room_for_data(memory, BUSY) // servers // _AUTO_STEP_BYTES) * _AUTO_STEP_BYTES
+def auto_limit(memory: int, servers: int, neighbours: Sequence[Neighbour] = ()) -> int:
+    """The maxmemory with which all servers of a host can save and be backed up at once, under any load.
+
+    Other deployments keep their fixed limits. Those with ``auto`` share the rest, whichever was applied first.
+    """
+    room = room_for_data(memory, BUSY) - sum(sum(other.limits) for other in neighbours if not other.is_auto)
+    servers += sum(len(other.limits) for other in neighbours if other.is_auto)
+    return max(1, room // servers // _AUTO_STEP_BYTES) * _AUTO_STEP_BYTES
 
 
 def load_needs(data: int) -> int:

@@ -318,6 +318,8 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
             maxmemory=inputs.maxmemory,
         )
         settings |= socket_settings(spec, paths, placed.port, systemd=inputs.systemd)
+        if inputs.systemd:  # a saving child would inherit the unit's protection from the kernel's OOM killer
+            settings.setdefault("oom-score-adj", "yes")
         if spec.mode == "cluster" and not spec.is_local:
             users += (acl.shard_user_line(engine, secrets, placed.shard or 0),)
             if placed.name not in inputs.common_logins and _BARRIER not in spec.settings:

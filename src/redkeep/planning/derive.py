@@ -106,7 +106,8 @@ def derive(spec: Spec, request: Request, credentials: Credentials, seen: Observa
     packages = {
         host: version
         for host, version in request.packages.items()
-        if host in seen.installed and is_newer(version, seen.installed[host].package)
+        if host in seen.installed
+        and is_newer(version, seen.installed[host].package, rpm=observed.has_rpm(host))
     }
     desired = replace(desired, packages=packages, renews_proxies=request.renews_proxies)
     return State(observed, desired, inputs.identity, outlined, request, seen, primary)

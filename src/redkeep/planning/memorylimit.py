@@ -7,6 +7,8 @@ from collections.abc import Mapping
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.finding import listed
+from redkeep.model.neighbours import Neighbour
 from redkeep.model.sizes import format_size
 from redkeep.model.topology import HostFacts, NodeView, Observed
 from redkeep.planning.budget import auto_limit
@@ -25,7 +27,9 @@ def memory_limit(spec: Spec, placement: Placement, facts: Mapping[str, HostFacts
         return spec.maxmemory or 0
     servers = Counter(node.host for node in placement.nodes if node.kind == "server")
     limits = (
-        auto_limit(facts[host].memory, count) if host in facts and facts[host].memory else running
+        auto_limit(facts[host].memory, count, facts[host].neighbours)
+        if host in facts and facts[host].memory
+        else running
         for host, count in servers.items()
     )
     return min(filter(None, limits), default=0)
@@ -70,6 +74,26 @@ def limit_note(spec: Spec, placement: Placement, observed: Observed) -> str:
     )
     waits = limit_until_spread(spec, placement, observed)
     return tr("{note}, once the keys of every shard fit below that", note=note) if waits else note
+
+
+def neighbour_note(spec: Spec, placement: Placement, observed: Observed) -> str:
+    """Names the deployments whose ``auto`` has not made room for this one yet. Only their own ``apply`` lowers it."""
+    limit = memory_limit(spec, placement, observed.facts, running_limit(spec, observed))
+    servers = Counter(node.host for node in placement.nodes if node.kind == "server")
+    names = []
+    for host, facts in observed.facts.items():
+        own = Neighbour(spec.name, (limit,) * servers[host], spec.maxmemory == "auto")
+        auto = [other for other in facts.neighbours if other.is_auto]
+        if auto and limit and servers[host]:
+            share = auto_limit(facts.memory, 0, (own, *facts.neighbours))
+            names += [other.name for other in auto if max(other.limits) > share]
+    if not names:
+        return ""
+    return tr(
+        "these hosts also run {names} with maxmemory: auto. Apply that deployment's file afterwards, which lowers its "
+        "limit. Until then, both together can need more memory than the hosts have",
+        names=listed(names),
+    )
 
 
 def counted_memory(view: NodeView) -> int:

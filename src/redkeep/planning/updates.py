@@ -35,7 +35,7 @@ def updates_of(
     found = by_key(
         ((program, installed, available), (host, offer))
         for host, program, installed, offer in offers
-        if offer and (available := newest_fix(installed, offer.versions))
+        if offer and (available := newest_fix(installed, offer.versions, rpm=observed.has_rpm(host)))
     )
     replaced = [(replaced_files(observed, node), node.name) for node in desired.nodes]
     replaced += (

@@ -13,8 +13,10 @@ from redkeep.hosts.software import read_software
 from redkeep.install import condaforge, package, releases
 from redkeep.install.apt import Apt
 from redkeep.install.installation import Installation
+from redkeep.install.urls import shown
 from redkeep.messages import tr
 from redkeep.model.packageversions import newest_first
+from redkeep.model.sizes import duration
 from redkeep.model.topology import HostFacts
 from redkeep.model.updates import HostSoftware, Learned, Offer, Updates
 from redkeep.planning.derive import State
@@ -92,8 +94,16 @@ async def learn(deployment: Session, state: State, software: Software) -> tuple[
 
     async def ask_makers() -> None:
         try:
-            published, _ = await releases.published(request.flavor)
-            offers["releases"] = Offer("releases", newest_first(published), time.time())
+            published, url, seen = await releases.published(request.flavor)
+            offers["releases"] = Offer("releases", newest_first(published), seen)
+            if time.time() - seen > releases.RECENT_S:
+                age = duration(time.time() - seen) if seen else tr("unknown")
+                text = tr(
+                    "the makers' list of releases cannot be read, and its copy {url} might lack fixes (age: {age})",
+                    url=shown(url),
+                    age=age,
+                )
+                failures.append(text)
         except EngineError as error:
             failures.append(error.what)
 
@@ -114,6 +124,12 @@ async def learn(deployment: Session, state: State, software: Software) -> tuple[
         *([ask_makers()] if request.source == "bundled" or request.is_official else []),
         *([ask_channel()] if request.source == "bundled" else []),
     )
+    if request.source == "package" and deployment.systemd:
+        failures += (
+            tr("the installed package of {program} on {host} could not be read", program=server, host=name)
+            for name in state.observed.facts
+            if state.desired.on(name) and server not in software.get(name, HostSoftware()).packages
+        )
     learned = Learned({**before.packages, **packages}, {server: tuple(offers.values())})
     record.save(deployment.local_state, learned)
     return learned, failures

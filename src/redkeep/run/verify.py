@@ -178,7 +178,7 @@ async def _check_write(
         return check
     # ``allow_from`` might exclude this computer on purpose, but it never excludes the deployment's hosts.
     name = _last_host(state)
-    # A host's way to its own public address is open only if its nodes need it.
+    # A host's way to its own public address can be closed in the security group.
     target = node.network.bind[0] if name == node.host else node.network.announce
     return await _write_from(deployment, node, slots, deployment.fleet.hosts[name], name, target)
 

@@ -17,7 +17,8 @@ from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 
 #: Seconds between two looks at the sources. Each downloads the package lists of every host.
 _LEARN_INTERVAL_S = 6 * 3600.0
-_LEARN_TIMEOUT_S = 600.0
+#: The hosts are asked one after the other.
+_LEARN_TIMEOUT_S = 1800.0
 
 
 class FixWatch:

@@ -96,6 +96,7 @@ ExecStart={LAUNCHER} {" ".join(_quoted(word).replace("%", "%%").replace("$", "$$
 Restart=always
 RestartSec=5
 KillMode=mixed
+OOMScoreAdjust=500
 WatchdogSec=120
 
 [Install]

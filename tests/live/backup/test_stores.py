@@ -66,6 +66,7 @@ def installed(folder, to, variables, **keys):
             "b.oss-cn-beijing-internal.aliyuncs.com",
             "",
         ),
+        ("http://b.cn-beijing.oss.aliyuncs.com/redis", "b.cn-beijing.oss.aliyuncs.com", ""),
         ("s3:http://s3.oss-cn-beijing.aliyuncs.com/b/redis", "b.s3.oss-cn-beijing.aliyuncs.com", ""),
         (
             "http://b.obs.cn-north-4.myhuaweicloud.com/redis",

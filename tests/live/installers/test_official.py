@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import http.server
+import os
 import re
 import secrets
 import shutil
@@ -16,6 +17,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from redkeep.errors import EngineError
+from redkeep.install import releases
 from redkeep.install.releases import find_release
 from redkeep.model.engine import EngineRequest
 from redkeep.model.engineverdict import judge
@@ -166,3 +169,25 @@ async def test_release_without_a_list_is_safe_before_the_login(
     release = await find_release(EngineRequest("redis", "tarball", series))
     assert not any(flaw.pre_auth for flaw in judge(release.engine, tls=True, cluster=False).flaws)
     assert "REDKEEP_SOURCE_MIRROR" in release.note
+
+
+async def test_old_copy_of_the_list_has_its_own_age(tmp_path, monkeypatch):
+    publish(tmp_path, "valkey-9.1.7.tar.gz", b"archive")
+    for file in tmp_path.iterdir():
+        os.utime(file, (10**9, 10**9))
+    monkeypatch.setenv("REDKEEP_SOURCE_MIRROR", str(tmp_path))
+    monkeypatch.setitem(releases._LISTS, "valkey", (tmp_path / "blocked").as_uri())
+    assert (await releases.published("valkey"))[2] == 10**9
+
+
+async def test_mirror_without_valkey_leaves_it_to_the_makers(run, monkeypatch):
+    for name, value in run.environment.items():
+        monkeypatch.setenv(name, value)
+    origin = run.folder / "at-the-makers"
+    monkeypatch.setitem(releases._ARCHIVES, "valkey", origin.as_uri())
+    release = await find_release(EngineRequest("valkey", "tarball", "9.4.1", sha256="0" * 64))
+    with pytest.raises(EngineError) as raised:
+        await releases.archive_url(release)
+    assert f"download {origin.as_uri()} elsewhere" in raised.value.next
+    origin.write_bytes(b"archive")
+    assert await releases.archive_url(release) == origin.as_uri()

@@ -40,3 +40,18 @@ def test_a_fix_is_of_the_same_series_and_newer():
         == newest_fix("7.0.1-1", offered)
         == ""
     )
+
+
+RELEASES = ["2~rc1.al8", "2", "2^git1", "2.al8", "2.al8_10", "2.el8", "2.0.1.al8", "2.1.al8", "10.al8"]
+
+
+def test_order_of_rpms():
+    for old, new in combinations([f"6.2.7-{release}" for release in RELEASES], 2):
+        assert (newest_fix(old, [new], rpm=True), newest_fix(new, [old], rpm=True)) == (new, "")
+
+
+@pytest.mark.skipif(not shutil.which("rpm"), reason="needs rpm")
+def test_rpm_agrees():
+    for old, new in pairwise(RELEASES):
+        code = f"%{{lua:print(rpm.vercmp('{old}', '{new}'))}}"
+        assert subprocess.check_output(["rpm", "--eval", code], text=True).strip() == "-1"

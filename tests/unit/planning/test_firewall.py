@@ -20,6 +20,7 @@ from redkeep.planning.placing.firewall import (
     InboundRule,
     nftables_rules,
     open_ports_warning,
+    host_openings,
     security_group_rules,
 )
 from redkeep.planning.placing.placement import place
@@ -250,3 +251,11 @@ def test_other_system_users_cannot_answer_on_server_ports_without_tls() -> None:
     )
     assert "input" not in text
     assert nftables_rules(spec, placement, plan, "h1", tls=True, nft=True) == ""
+
+
+def test_a_host_with_one_node_may_reach_its_own_public_address():
+    """The gate connects to it, to tell the member from a copy."""
+    spec = spec_of("a", "standalone", clients="public", allow_from=["192.0.2.7"])
+    assert allows(rules_of(spec), "h1", 6379, "203.0.113.1")
+    openings = host_openings(spec, place(spec), plan_addresses(spec, None, REDIS), "h1")
+    assert "203.0.113.1/32" in {opening.source for opening in openings}

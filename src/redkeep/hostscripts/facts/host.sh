@@ -107,6 +107,13 @@ for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && e
 
 echo @users; grep -sH '^user ' "$BASE"/*/conf/users.acl
 echo @managed; managed=$(grep -saHv '^masterauth ' "$BASE"/*/conf/managed.conf) || :; [ -z "$managed" ] || printf '%s\n' "$managed"
+echo @neighbours; if [ $manager = systemd ]; then
+    for d in "${BASE%/*}"/*; do # removed deployments have no unit
+        if [ "$d" != "$BASE" ] && [ -e "/etc/systemd/system/redkeep-${d##*/}-keep.timer" ]; then
+            grep -sHE '^maxmemory |"maxmemory": "auto"' "$d"/[0-9]*/conf/managed.conf "$d/unfinished.json"
+        fi
+    done
+fi
 echo @certificates; show "$BASE/tls/ca.crt"; show "$BASE/tls/node.crt"
 
 # Notes the node folder if its process works in another folder than the node's data folder, for example a deleted one.

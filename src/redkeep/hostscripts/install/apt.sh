@@ -6,6 +6,7 @@
 # STATE is a folder that exists only during an installation. With ONLY, no installed package changes unless its name
 # starts so; those that need the same VERSION get it too.
 #include install/aptcommon.sh
+#include lib/expendable.sh
 
 policy=/usr/sbin/policy-rc.d
 

@@ -11,6 +11,7 @@ refresh() { # OPTION...
     refresh_log=$(mktemp)
     tries=0
     until apt-get "$@" update -q >"$refresh_log" 2>&1; do
+        echo "E: apt-get update ended with status $?" >>"$refresh_log" # a killed apt says nothing
         tries=$((tries + 1))
         if ! grep -q 'Could not get lock' "$refresh_log" || [ $tries -ge 60 ]; then break; fi
         sleep 2

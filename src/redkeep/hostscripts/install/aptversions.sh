@@ -2,6 +2,7 @@
 # Lists the available versions of PACKAGE. If REFRESH is not empty, updates the package lists first. If READ_ONLY is not
 # empty either, the new lists go to a temporary folder, and the hooks that follow an update do not run.
 #include install/aptcommon.sh
+#include install/limited.sh
 
 if [ -n "$REFRESH" ] && [ -n "$READ_ONLY" ]; then
     work=$(mktemp -d /var/tmp/redkeep-apt.XXXXXX)

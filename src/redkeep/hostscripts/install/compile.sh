@@ -7,6 +7,7 @@
 # shellcheck disable=SC2015 # each "A && B || C" here means: C unless both succeed
 #include lib/programfolder.sh
 #include lib/placing.sh
+#include lib/expendable.sh
 set -eu
 export LC_ALL=C
 umask 022

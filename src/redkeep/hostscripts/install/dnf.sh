@@ -5,6 +5,7 @@
 # With ONLY, the repositories offer only packages whose names start so.
 set -eu
 export LC_ALL=C
+#include lib/expendable.sh
 
 new_units() {
     eval "set -- $UNITS"

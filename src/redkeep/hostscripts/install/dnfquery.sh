@@ -4,6 +4,7 @@
 set -eu
 export LC_ALL=C
 trap 'exit 130' HUP INT TERM
+#include install/limited.sh
 
 options=
 if [ -n "$READ_ONLY" ]; then

@@ -18,6 +18,7 @@ cat >request
 cat >run <<'END'
 cd "${0%/*}" && umask 077 && exec 7>>running </dev/null >>log 2>&1 && flock -w 10 7 || exit
 { read -r python && read -r PYTHONPATH; } <program
+echo 900 >/proc/self/oom_score_adj # before a server, but after the temporary servers that it starts
 export PYTHONPATH LC_ALL=C PYTHONUTF8=1 PYDANTIC_DISABLE_PLUGINS=__all__
 head -n 1 request >about.new && mv about.new about && echo $$ >pid && exec "$python" -P -m redkeep.run.jobs.worker
 END

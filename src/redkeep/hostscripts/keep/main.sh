@@ -41,6 +41,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 # ---------------------------------------------------------------- main
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
+#include lib/expendable.sh
 if [ $# = 0 ]; then
     status=0
     for NODE in "${SELF%/*}"/../[0-9]*; do

@@ -30,7 +30,8 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
 
-_CHANNEL_TIMEOUT_S = 30.0
+#: conda-forge serves a small index for each package. A mirror can have only the whole index.
+_CHANNEL_TIMEOUT_S, _MIRROR_TIMEOUT_S = 30.0, 600.0
 _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
 #: The SHA-256 of the OpenSSL packages that released versions of Redkeep have bundled.
 _FORMER_OPENSSL = ("9c1533f1cf784f0e250919c0c9762d0b0e6bc727a79290ffb7cea1ceca1d038c",)
@@ -126,7 +127,8 @@ async def published_versions(name: str) -> list[str]:
     )
     try:
         with suppress(TimeoutError):
-            output, _ = await asyncio.wait_for(child.communicate(), _CHANNEL_TIMEOUT_S)
+            limit = _MIRROR_TIMEOUT_S if os.environ.get("REDKEEP_MIRROR", "").strip() else _CHANNEL_TIMEOUT_S
+            output, _ = await asyncio.wait_for(child.communicate(), limit)
             if child.returncode == 0:
                 return output.decode().split()
     finally:

@@ -13,6 +13,8 @@ from redkeep.planning.hostfiles.layout import Layout, NodePaths
 FULL_SYSTEMD = 232
 #: The first systemd whose tmpfiles.d lines can ignore errors.
 _TMPFILES_WITH_DASH = 240
+#: The first systemd that by default stops a unit when the kernel kills one of its processes, such as a saving child.
+_WITH_OOM_POLICY, _OOM_POLICY = 243, "OOMPolicy=continue\n"
 
 
 class HostSystem(Value):
@@ -151,6 +153,7 @@ TimeoutStartSec={"0" if system.is_old else "infinity"}
 TimeoutStopSec={120 if paths.sentinel else STOP_SECONDS}
 LimitNOFILE={OPEN_FILES}
 OOMScoreAdjust=-500
+{_OOM_POLICY if system.systemd_version >= _WITH_OOM_POLICY else ""}\
 ProtectHome={"false" if system.has_data_in("/home/", "/root/") else "true"}
 PrivateTmp={"false" if system.has_data_in("/tmp/", "/var/tmp/") else "true"}
 PrivateDevices=true

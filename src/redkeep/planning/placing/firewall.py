@@ -77,13 +77,17 @@ def security_group_rules(
             for s, _ in _client_sources(spec, address_plan[node.host].for_clients)
             if spec.allow_from or s not in ANYWHERE
         ]
-        # A host needs a rule for itself only if its nodes reach each other through the NAT (hairpin).
-        hairpin = address_plan.uses_hairpin(node.host) and len(placement.on(node.host)) > 1
+        # Behind a NAT, a host connects to its own public address: for its other nodes, and in gate/address.sh.
+        hairpin = address_plan.uses_hairpin(node.host)
         for peer in (host for host in hosts if host != node.host or hairpin):
             for source in address_plan.source_addresses(peer, node.host):
                 if not any(ipaddress.ip_address(source) in network for network in client_ranges):
                     ports[source, (traffic, f", from {peer}"), node.host].update(node.ports)
-                if spec.mode == "cluster" and peer in server_hosts:
+                if (
+                    spec.mode == "cluster"
+                    and peer in server_hosts
+                    and (peer != node.host or len(placement.on(peer)) > 1)
+                ):
                     ports[source, ("Cluster bus", f", from {peer}"), node.host].add(node.bus_port)
     hosts_of_rule: dict[tuple[SlotRange, str, _Why], list[str]] = defaultdict(list)
     for (source, why, host), numbers in ports.items():
@@ -113,7 +117,7 @@ def host_openings(
     peers = [
         cidr(source)
         for peer in dict.fromkeys(node.host for node in placement.nodes)
-        if peer != host or (address_plan.uses_hairpin(host) and len(nodes) > 1)
+        if peer != host or address_plan.uses_hairpin(host)
         for source in address_plan.source_addresses(peer, host)
     ]
     ports = [port for node in nodes for port in node.ports]

@@ -170,7 +170,8 @@ def _check_memory(
     servers = sum(node.kind == "server" for node in nodes)
     limit = 0 if spec.maxmemory == "auto" else spec.maxmemory or 0
     needed = servers * limit
-    if not needed or host_needs(needed).memory <= facts.memory:
+    others = sum(sum(other.limits) for other in facts.neighbours if not other.is_auto)
+    if not needed or host_needs(needed + others).memory <= facts.memory:
         return
     severity: Severity = "error" if needed > facts.memory else "warning"
     yield Finding(
@@ -183,14 +184,15 @@ def _check_memory(
             maxmemory=_size(limit),
             needed=_size(needed),
             memory=_size(facts.memory),
-        ),
+        )
+        + (tr(", of which other deployments may use {size}", size=_size(others)) if others else ""),
         why=tr(
             "snapshots and full synchronisations fork the server, and every page written meanwhile is copied. "
             "Buffers need memory too. When memory runs out, the kernel kills the server"
         ),
         fix=tr(
             "set maxmemory: auto in the deployment file ({mib}MiB on this host), or use hosts with more memory",
-            mib=auto_limit(facts.memory, servers) // _MIB,
+            mib=auto_limit(facts.memory, servers, facts.neighbours) // _MIB,
         ),
     )
 

@@ -33,7 +33,7 @@ from redkeep.planning.health.backups import unscheduled
 from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.hostfirewall import firewall_notes
 from redkeep.planning.identity import identities, is_copy
-from redkeep.planning.memorylimit import limit_note
+from redkeep.planning.memorylimit import limit_note, neighbour_note
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.survival import shared_host_note
@@ -68,6 +68,7 @@ def plan_notes(
         if step.action == "replace-primary":
             yield from change_of_primary(state.desired, step.args["lost"], step.node)
     yield limit_note(spec, state.placement, observed)
+    yield neighbour_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():
         kernel = facts.kernel  # in a container, the kernel's settings are read-only
         if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
