@@ -190,6 +190,10 @@ class Lab:
             )
         return result
 
+    def processor_seconds(self, name: str, groups: str = ".") -> float:
+        """Returns what the host has used since its boot, or its control groups that match a pattern."""
+        return self._machines[name].processor_seconds(groups)
+
     def root_of(self, name: str) -> Path:
         """Returns a host's root directory. Tests can read and write it whether the host is on or off."""
         return self._machine(name).root

@@ -193,6 +193,10 @@ mount --bind /run/shared "$1"
         size = "1G" if self._slow_disk else "64M"  # a poor lab has more data
         output_of(within_lab(self._keeper, "sh", "-c", script, "sh", f"{self._disk}/root{path}", size))
 
+    def processor_seconds(self, groups: str) -> float:
+        files = (self._groups[0] / "payload").glob(f"{groups}/cpu.stat")
+        return sum(int(file.read_text().split()[1]) for file in files) / 1e6
+
     def set_full(self, full: bool) -> None:
         """Leaves no free space on the host's disk, or gives it back. This works while the host is off too."""
         fill = """

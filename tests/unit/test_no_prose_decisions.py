@@ -102,7 +102,9 @@ def test_a_reworded_error_keeps_its_kind_in_the_history() -> None:
 
 
 def test_the_error_of_a_job_keeps_its_kind_and_its_values(monkeypatch) -> None:
-    error = NodeUnreachable(tr("it is {lag} bytes behind", lag=7), kind="timeout")
+    error = NodeUnreachable(
+        tr("its replicas did not catch up in time and are {lag} bytes behind", lag=7), kind="timeout"
+    )
     record = json.loads(json.dumps(error_as_json(error)))
     monkeypatch.setattr("redkeep.messages.transfer.language", lambda: "zh")
     received = error_from_json(record)

@@ -22,6 +22,12 @@ def decisions(planned: PlanReport) -> str:
         [tr("Encryption:"), _encryption(planned)],
         [tr("Survives:"), _survival(planned)],
     ]
+    if size := planned.traffic_per_month / 1e9:
+        text = tr(
+            "{size} GB a month between the hosts at rest, over public addresses",
+            size=f"{size:.{int(size < 10)}f}",
+        )
+        rows.append([tr("Traffic:"), text])
     if engine := planned.engine:
         text = engine.title
         if count := len(engine.flaws):

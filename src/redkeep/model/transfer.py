@@ -13,6 +13,8 @@ from redkeep.model.values import Value
 RATE_SECONDS = 20.0
 #: About what a primary has written into pipes and sockets, and its replica has not read yet.
 _BUFFERED_BYTES = 1 << 20
+#: Redkeep cannot see the bandwidth that the owner has bought, so a plan gives the time for a usual one.
+_USUAL_MBIT = 2
 
 
 class Transfer(Value):
@@ -74,3 +76,18 @@ def sync_transfer(replica: Mapping[str, str], primary: Mapping[str, str]) -> Tra
     if done and keys >= sent > keys / 10:
         total = min(total, (done + _BUFFERED_BYTES) * keys // sent)
     return Transfer(done, total or None)
+
+
+def link_seconds(size: int) -> float:
+    return size * 8 / (_USUAL_MBIT * 1e6)
+
+
+def copied_line(size: int) -> str:
+    if not size:
+        return tr("Copied between networks: only the writes that a server misses while it restarts")
+    return tr(
+        "Copied between networks: up to {size}, which takes {time} at {mbit} Mbit/s",
+        size=human(size),
+        time=duration(max(1, round(link_seconds(size)))),
+        mbit=_USUAL_MBIT,
+    )

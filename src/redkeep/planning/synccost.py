@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Plan
-from redkeep.model.sizes import duration, human
 from redkeep.model.topology import Observed
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
@@ -18,8 +16,6 @@ from redkeep.planning.switchover import primary_of_shard, replicas_of
 
 #: The same limit as in hostscripts/resume/common.sh.
 _MAX_PRIMARY_BYTES = 1 << 30
-#: Redkeep cannot see the bandwidth that the owner has bought, so a plan gives the time for a usual one.
-_USUAL_MBIT = 2
 
 #: sender, receiver, and bytes in memory; 0 for only the missed writes
 _Copy = tuple[DesiredNode, DesiredNode, int]
@@ -34,21 +30,6 @@ def plan_bytes(state: State, plan: Plan) -> int | None:
 
 def move_bytes(state: State, moves: Iterable[SlotMove]) -> int | None:
     return _between_networks(state, _moves(state.desired, state.observed, moves))
-
-
-def link_seconds(size: int) -> float:
-    return size * 8 / (_USUAL_MBIT * 1e6)
-
-
-def copied_line(size: int) -> str:
-    if not size:
-        return tr("Copied between networks: only the writes that a server misses while it restarts")
-    return tr(
-        "Copied between networks: up to {size}, which takes {time} at {mbit} Mbit/s",
-        size=human(size),
-        time=duration(max(1, round(link_seconds(size)))),
-        mbit=_USUAL_MBIT,
-    )
 
 
 def _between_networks(state: State, copies: Iterable[_Copy]) -> int | None:

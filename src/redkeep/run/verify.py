@@ -64,14 +64,16 @@ class Verified:
         return {"ok": self.ok, "checks": [c.as_json() for c in self.checks]}
 
 
-async def verify(deployment: Session, state: State, *, seconds: float, waited: float = 0) -> list[Check]:
+async def verify(
+    deployment: Session, state: State, *, seconds: float, waited: float = 0, meter: RateMeter | None = None
+) -> list[Check]:
     """Repeats the checks until all pass or ``seconds`` have passed. Returns the last results."""
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
     if await _retry_failed_snapshots(deployment, desired, views):
         views = await deployment.fleet.views(desired.nodes)
     checks: list[Check] = []
-    meter = RateMeter()
+    rates = meter or RateMeter()
 
     async def passes() -> bool | Pending:
         nonlocal checks, views
@@ -86,7 +88,7 @@ async def verify(deployment: Session, state: State, *, seconds: float, waited: f
             checks += await _check_proxies(deployment, state, Observed({}, views))
         for condition in conditions:
             if condition.progress:
-                progress = meter.read(condition.progress, time.monotonic()).text
+                progress = rates.read(condition.progress, time.monotonic()).text
                 return Pending(
                     tr("{node} has received {progress}", node=min(condition.stops), progress=progress)
                 )

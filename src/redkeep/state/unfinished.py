@@ -13,10 +13,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import socket
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -32,6 +34,7 @@ from redkeep.model.deploymentfile.keyvalues import key_values
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.lockholder import LockHolder
+from redkeep.model.sizes import duration
 from redkeep.model.slots import SlotRange, in_ranges, parse_ranges, ranges_text
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -265,12 +268,26 @@ def restore_status(unfinished: Unfinished, observed: Observed) -> tuple[str, str
     return (step.text, step.command) if step else ("", "")
 
 
+def _time_left(unfinished: Unfinished, observed: Observed) -> str:
+    """Estimates from the restarts that this command has finished, if there are any."""
+    stored, now = unfinished.requests.get("restart", {}), start_ids(observed)
+    done = sum(now.get(name, before) != before for name, before in stored.items())
+    since = max(LockHolder.read(facts.lock_holder).since for facts in observed.facts.values())
+    with suppress(ValueError):
+        if done and (seconds := time.time() - datetime.fromisoformat(since).timestamp()) > 0:
+            return tr(" (about {time} left)", time=duration(math.ceil(seconds / done * (len(stored) - done))))
+    return ""
+
+
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
     """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
     lines = [error.what + f" ({error.where}): " + error.next for error in unfinished.damaged]
     running = {LockHolder.read(facts.lock_holder).kind.partition(" ")[0] for facts in observed.facts.values()}
     if (left := restarts_left(unfinished, observed)) and running & {"restart", "update", "apply"}:
-        lines.append(tr("a restart is running; still to restart: {nodes}", nodes=", ".join(left)))
+        lines.append(
+            tr("a restart is running; still to restart: {nodes}", nodes=", ".join(left))
+            + _time_left(unfinished, observed)
+        )
     elif left:
         lines.append(
             tr(

@@ -18,9 +18,9 @@ from redkeep.model.engine import Engine, Version
 from redkeep.planning.placing.addresses import plan_addresses
 from redkeep.planning.placing.firewall import (
     InboundRule,
+    host_openings,
     nftables_rules,
     open_ports_warning,
-    host_openings,
     security_group_rules,
 )
 from redkeep.planning.placing.placement import place

@@ -18,6 +18,7 @@ from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
+from redkeep.model.transfer import copied_line
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
@@ -135,8 +136,6 @@ def plan_text(
             )
         )
     if planned.between_networks is not None:
-        from redkeep.planning.synccost import copied_line
-
         parts.append(wrapped(copied_line(planned.between_networks), "", "  "))
     elif planned.copies.bytes:
         parts.append(tr("Copied to new replicas: {copies}", copies=planned.copies))

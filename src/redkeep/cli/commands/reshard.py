@@ -16,6 +16,7 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.sizes import human
+from redkeep.model.transfer import copied_line, link_seconds
 
 if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
@@ -122,8 +123,6 @@ def _usage_error(what: str, hint: str) -> UsageError:
 
 
 def _show_preview(preview: ReshardPreview) -> None:
-    from redkeep.planning.synccost import copied_line, link_seconds
-
     name, estimates = preview.name, preview.estimates
     if preview.resumed:
         err(tr("{name}: resuming {reshard}", name=name, reshard=Run("reshard", *preview.request.split())))

@@ -119,7 +119,7 @@ _EFFECTS_OF_CUT = {
         "requests-refused",
         "server-refuses",
     ),
-    *("sentinels-disagree", "slots-disputed", "wrong-primary", "replication-auth"),
+    *("sentinels-disagree", "slots-disputed", "wrong-primary", "replication-auth", "resync-loop"),
 }
 _SEVERITIES = ("error", "warning", "info")
 

@@ -89,7 +89,7 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
             n for n, v in checkup.replicas_of(primary) if not v.link_up and v.engine.loads_from(view.engine)
         ]
         syncs = number(view.info.get("sync_full"))
-        if not syncs or (view.replicas and not waiting):
+        if not syncs or (view.replicas and all(map(_is_in_first_attempt, waiting))):
             continue
         nodes = (primary, *waiting)
         errors = [(node, error) for node in nodes if (error := _last_sync_error(node))]
@@ -166,6 +166,16 @@ def _repeated_syncs(
     else:
         return
     yield FindingDraft(listed(waiting or [primary]), evidence, fix, about=(primary, *waiting))
+
+
+def _is_in_first_attempt(node: Node) -> bool:
+    """Whether the log shows that the running full sync is the only one since the replica started, or was in sync."""
+    attempts = 0
+    for line in reversed(node.log.lines if node.log else ()):
+        if _SYNCED.search(line) or "Ready to accept" in line:
+            break
+        attempts += "Full resync from" in line
+    return attempts == 1 and node.info.get("master_sync_in_progress") == "1"
 
 
 def _last_sync_error(node: Node) -> re.Match[str] | None:

@@ -9,6 +9,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import by_key, listed
 from redkeep.model.health import NODES_ANSWER, ONE_PRIMARY, Answer, Condition, for_the_fix
+from redkeep.model.lockholder import LockHolder
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import Transfer
@@ -107,6 +108,9 @@ def _why_silent(node: DesiredNode, view: Unreachable, desired: Desired, observed
         return because(
             text.format(reason=view.reason, restart=Run("restart", node.name)), Run("restart", node.name)
         )
+    if host and view.refused and (kind := LockHolder.read(host.lock_holder).kind) in ("restart", "update"):
+        text = tr(": it is stopped while `{command}` runs. Wait for that command", command=kind)
+        return Condition("nodes", NODES_ANSWER, "no", text, by_hand=True)
     if host and not is_started(node, desired.hosts[node.host], host):
         return because(tr(": {reason}. To start it: {apply}", reason=view.reason, apply=apply), apply)
     return because(": " + view.reason + ". " + for_the_fix(), Run("check"))

@@ -45,6 +45,7 @@ from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.synccost import plan_bytes
 from redkeep.planning.takeover import check_takeover
+from redkeep.planning.traffic import monthly_bytes
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
 from redkeep.run.leftout import leave_out_missing
@@ -101,6 +102,8 @@ class PlanReport(Value):
     copies: TransferSize
     #: the bytes that cross networks: 0 for only the writes that restarting servers miss; ``None`` if no data does
     between_networks: int | None = None
+    #: the bytes that all hosts send to each other over public addresses, without clients
+    traffic_per_month: int = 0
     #: the servers of each shard, beginning with the primary; empty unless the deployment is new
     shards: tuple[tuple[str, ...], ...] = ()
     #: empty unless the deployment is new
@@ -166,7 +169,7 @@ class PlanReport(Value):
             "steps": [s.as_json() for s in self.plan],
             **self.as_dict("survives", "suggestions", "applications", "moves", "copies", "between_networks"),
             "addresses": self.address_reason,
-            **self.as_dict("tls", "clear_text"),
+            **self.as_dict("tls", "clear_text", "traffic_per_month"),
             "security_group": [r.as_json() for r in self.firewall_rules],
             "security_group_commands": self.security_group_commands,
             "notes": [*self.detected_addresses, *self.notes],
@@ -323,6 +326,7 @@ def plan_report(
         restoring=bool(restore),
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
+        traffic_per_month=monthly_bytes(spec, state.placement, state.addresses, tls=state.tls.on),
         between_networks=plan_bytes(state, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in state.placement.shards),
         sentinels=() if existing else tuple(n.name for n in state.placement.sentinels),

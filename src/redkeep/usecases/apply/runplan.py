@@ -13,6 +13,7 @@ from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.health import NO_FULL_SYNC
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Unreachable
+from redkeep.model.transfer import RateMeter
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
 from redkeep.planning.health.replicas import full_syncs
@@ -158,6 +159,7 @@ async def wait_for_checks(
     """
     began = moved = time.monotonic()
     received: dict[str, int] = {}
+    meter = RateMeter()
     if announced := [node.name for node in hung_nodes(state)]:
         text = tr(
             "waiting up to {seconds:.0f} s for an answer from {nodes}. If it hangs, press Ctrl-C and run: "
@@ -175,7 +177,7 @@ async def wait_for_checks(
             emit(Note(warning.text))
     while True:
         checks = await verify(
-            deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS, waited=time.monotonic() - began
+            deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS, waited=time.monotonic() - began, meter=meter
         )
         ready = all(c.ok for c in checks)
         # A server that did not answer got no steps, so plan again once it does.
