@@ -20,6 +20,7 @@
     - docs/size.md
     - docs/size-examples.md
     - docs/tencent-or-alibaba.md
+    - docs/cheap-servers.md
     - docs/login.md
     - docs/firewalls.md
     - docs/systems.md

@@ -27,7 +27,6 @@ def test_writes_do_not_wait_for_an_election(tmp_path, fault):
             writer.wait_for_writes()
             result = deployment.run("switchover", *YES)
             writer.wait_for_writes()
-        print(result.transcript, writer.longest_gap)
         if fault == "the leader refuses":
             assert (result.status, deployment.primary() != old) == (0, True), result.transcript
         else:
