@@ -32,6 +32,10 @@ def main() -> int:
     parser.add_argument("history", nargs="?", help="a seed, or a file with a history")
     parser.add_argument("--commit", default="", help="the Redkeep to test; default: this working tree")
     parser.add_argument("--place", choices=["local", "lab"], default="local" if why_unavailable() else "")
+    parser.add_argument("--poor", action="store_true", help="seeds give three small hosts with thin links")
+    parser.add_argument(
+        "--engine", choices=["redis", "valkey"], default="", help="seeds give only this engine"
+    )
     parser.add_argument("--length", type=int, default=10, help="the number of operations in a history")
     parser.add_argument("--minutes", type=float, default=10, help="run, pairs: start histories for this time")
     parser.add_argument("--jobs", type=int, default=4, help="run, pairs: the number of histories at once")
@@ -40,6 +44,10 @@ def main() -> int:
     )
     parser.add_argument("--failed", action="store_true", help="pairs: also repeat those that failed")
     options = parser.parse_args()
+    if options.poor and options.place == "local":
+        parser.error(f"--poor needs the lab: {why_unavailable() or 'leave out --place local'}")
+    if options.action == "pairs" and (options.poor or options.engine):
+        parser.error("pairs chooses its own deployments")
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that servers and labs are removed
     options.into.mkdir(parents=True, exist_ok=True)
     if options.action == "pairs":
@@ -56,7 +64,7 @@ def main() -> int:
         parser.error(f"{options.action} needs a seed or a file")
     is_seed = options.history.isdigit()
     history = (
-        generate(int(options.history), options.place, options.length)
+        generate(int(options.history), options.place, options.length, options.poor, options.engine)
         if is_seed
         else History.parse(Path(options.history).read_text())
     )
@@ -106,6 +114,8 @@ def _run_many(
         "--into",
         str(options.into),
         *["--place", options.place] * bool(options.place),
+        *["--engine", options.engine] * bool(options.engine),
+        *["--poor"] * options.poor,
     ]
 
     def work(job: int) -> None:

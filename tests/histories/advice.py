@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from tests.lab.stopwatch import Stopwatch
+
 from . import judges
-from .catalogue import KINDS, in_lab, pause
+from .catalogue import KINDS, in_lab, is_poor, pause
 from .computer import REFUSED, Result
 from .verdicts import NotNow, Violation
 from .world import World
@@ -38,10 +40,10 @@ def settle(world: World) -> None:
     for trouble in world.lasting:
         world.mend(trouble)
     typed: list[str] = []
-    began, asked = time.monotonic(), 0
+    stopwatch, typing_s, asked = Stopwatch(world.place.lab), 0.0, 0
     while not judges.ok_is_true(world) or (world.unfinished and not typed):
         judges.alert_says_down(world)
-        waited = time.monotonic() - began
+        waited = stopwatch.seconds() - typing_s
         if world.unfinished and not typed:  # "After an interruption, run the same command again."
             words, world.unfinished = world.unfinished, ()
             typed.append(shlex.join(words))
@@ -53,9 +55,9 @@ def settle(world: World) -> None:
                 raise Violation("dead-end", f"{status['state']} after typing {typed}: {problems}")
         elif waited > _SELF_HEALING_S * (asked + 1):
             asked += 1
-            started = time.monotonic()
+            started = stopwatch.seconds()
             follow_once(world, typed)
-            began += min(time.monotonic() - started, 60)
+            typing_s += min(stopwatch.seconds() - started, 60)
         else:
             time.sleep(2)
     for trouble in world.open_troubles:
@@ -78,6 +80,12 @@ def mend(world: World, which: str) -> None:
 @pause(weight=2, seconds="1 3 6 12 12 45")
 def wait(world: World, seconds: str) -> None:
     time.sleep(0 if world.calm else int(seconds))
+
+
+@pause(weight=2, fits=is_poor, seconds="1 1 20 70")
+def repeat_status(world: World, seconds: str) -> None:
+    """The hosts' timers run meanwhile, and ages.py judges each output."""
+    judges.within(int(seconds), lambda: not world.status(), pause=min(int(seconds), 8))
 
 
 def follow_once(world: World, typed: list[str]) -> None:
@@ -108,7 +116,11 @@ def follow_once(world: World, typed: list[str]) -> None:
             _type(world, tuple(shlex.split(line)[1:]), typed, advised.get(line))
         else:
             world.computer.paste(line)
-    if fresh and was_writable and not judges.within(60, lambda: world.probes.outage_seconds() < 1):
+    if (
+        fresh
+        and was_writable
+        and not judges.within(60, lambda: world.probes.outage_seconds() < 1, lab=world.place.lab)
+    ):
         raise Violation("dead-end", f"writes worked before the operator typed {fresh[0]}")
 
 

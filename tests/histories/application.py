@@ -17,12 +17,15 @@ from .writes import TAGS, tag_of, write
 
 _THREADS = 3
 _PAUSE_S = 0.25
+_WAIT_MS = 1000
 
 
 class Application:
     def __init__(self, access: Access, ledger: Ledger) -> None:
         self.access, self.ledger = access, ledger
         self.field_expiry = False
+        #: the number of replicas of a shard; unless it is 0, one thread sends WAIT after each write
+        self.replicas = 0
         self.last_error = ""
         self._numbers = itertools.count()
         self._running = [threading.Lock() for _ in range(_THREADS)]
@@ -123,8 +126,11 @@ class Application:
         with closing(Router(lambda: self.access, 1.5)) as router:
             while not self._ended.wait(_PAUSE_S):
                 with lock:
-                    if not self._paused:
-                        self._write(router, next(self._numbers))
+                    if self._paused or not self._write(router, number := next(self._numbers)):
+                        continue
+                    replicas = self.replicas if lock is self._running[0] else 0
+                    if replicas and router.wait(replicas, _WAIT_MS):
+                        self.ledger.confirmed.add(number)
 
     def _write(self, router: Router, number: int) -> bool:
         sent, tag = time.time(), tag_of(number)

@@ -55,6 +55,10 @@ def in_lab(setup: Setup) -> bool:
     return setup["place"] == "lab"
 
 
+def is_poor(setup: Setup) -> bool:
+    return setup.get("poor") == "yes"
+
+
 def with_backups(setup: Setup) -> bool:
     return "backup" in setup
 

@@ -20,6 +20,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, Any
 
+from tests.lab.stopwatch import Stopwatch
 from tests.preloaded import Process
 
 from .places import Place
@@ -111,6 +112,8 @@ class Computer:
         self.variables: dict[str, str] = {}
         #: No output may contain these, unless it was asked for.
         self.secrets: set[str] = set()
+        #: a further judge of each output
+        self.judge: Callable[[Result], None] = lambda result: None
         self._number = 0
         #: the words of a command without its file -> the ``next_argv`` that is typed for them, in another folder
         self.advised: dict[tuple[str, ...], list[str]] = {}
@@ -174,6 +177,7 @@ class Computer:
         revealed = "--reveal" in words or words[:2] == ("backup", "key")
         if not revealed and any(secret in text for secret in self.secrets):
             raise Violation("bad-output", f"a secret is in the output of redkeep {shlex.join(words)}")
+        self.judge(result)
         return result
 
     def paste(self, line: str) -> Result:
@@ -195,7 +199,7 @@ class Computer:
                 with _silences(process, out, err) as silences:
                     if meanwhile:
                         meanwhile(process)
-                    hangs = not _ends(process)
+                    hangs = not _ends(process, Stopwatch(self._place.lab))
             finally:
                 process.send_signal(signal.SIGKILL)
                 process.wait()
@@ -211,12 +215,12 @@ class Computer:
         return result
 
 
-def _ends(process: Process) -> bool:
-    try:
-        process.wait(_LIMIT_S)
-    except subprocess.TimeoutExpired:
-        return False
-    return True
+def _ends(process: Process, stopwatch: Stopwatch) -> bool:
+    while stopwatch.seconds() < _LIMIT_S:
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(5)
+            return True
+    return False
 
 
 @contextmanager

@@ -5,11 +5,13 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
+
+from tests.lab import ballast
 
 from . import judges
-from .catalogue import fault, in_lab, with_backups, with_replicas
-from .resp import Refused, ask, info
+from .catalogue import fault, in_lab, is_poor, with_backups, with_replicas
+from .resp import Connection, Refused, ask, info
 from .verdicts import require
 from .world import Node, World
 
@@ -171,6 +173,26 @@ def partition(world: World, host: str, side: str) -> None:
     world.trouble("partition", "split", lambda: [network.heal_pair(name, peer) for peer in peers])
     for peer in peers:
         network.cut_pair(name, peer, one_way=side == "one-way")
+
+
+@fault(weight=3, fits=lambda setup: setup.get("clouds") == "2")
+def cut_clouds(world: World) -> None:
+    require(not any(trouble.name == "cut-clouds" for trouble in world.lasting))
+    world.trouble("cut-clouds", "split", world.place.lab.network.heal_clouds)
+    world.place.lab.network.cut_clouds()
+
+
+@fault(weight=8, fits=is_poor, node="primary primary primary2")
+def burst(world: World, node: str) -> None:
+    """An import of 8 MB. The application's next writes reach the replicas half a minute later, or more."""
+    address = world.pick(node).address
+    world.trouble("burst")
+    try:
+        with closing(Connection(address, world.access.login, 30)) as connection:
+            ballast.write(connection, "burst", 8)
+    except (OSError, Refused) as error:
+        world.log(f"the burst has failed: {error}")
+    time.sleep(2)  # so that recorded writes wait behind it
 
 
 @fault(weight=0.7, fits=in_lab, host=HOSTS)

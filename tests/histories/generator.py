@@ -9,7 +9,7 @@ from dataclasses import replace
 from . import advice, backups, faults, operations, origins, sameadvice  # noqa: F401  they register the kinds of steps
 from .catalogue import KINDS, Group, Kind, Setup
 from .script import FIRST_EFFECT, History, Step
-from .setups import EDITS, random_setup
+from .setups import EDITS, poor_setup, random_setup
 from .world import SIGNALS
 
 #: Faults that are quick enough to hit a running command, and type none of their own.
@@ -18,19 +18,23 @@ _SUDDEN = (
     "hang-server",
     "power-cut",
     "partition",
+    "cut-clouds",
+    "burst",
     "freeze-host",
     "bad-store",
     "kill-everything",
 )
 
 
-def generate(seed: int, place: str = "", length: int = 10) -> History:
-    """``length`` is the least number of operations.
+def generate(seed: int, place: str = "", length: int = 10, poor: bool = False, engine: str = "") -> History:
+    """``length`` is the least number of operations. ``engine`` is ``redis``, ``valkey``, or empty for both.
 
     Each history uses only about half of the kinds, so that these few meet often (swarm testing).
     """
     rng = random.Random(seed)
-    setup = random_setup(rng, place)
+    setup: Setup = {}
+    while not setup or not setup["engine"].startswith(engine):
+        setup = poor_setup(rng) if poor else random_setup(rng, place)
     kinds = [
         kind
         for kind in KINDS.values()

@@ -8,6 +8,10 @@ from collections.abc import Callable, Collection
 from datetime import datetime
 from typing import Any
 
+from tests.lab import Lab
+from tests.lab.stopwatch import Stopwatch
+
+from .catalogue import is_poor
 from .ledger import Acknowledgement
 from .resp import Refused
 from .routing import Access
@@ -26,10 +30,13 @@ _ALERT_S = 35
 _ALL_CLEAR_S = 140
 
 
-def within(seconds: float, condition: Callable[[], object], pause: float = 0.5) -> bool:
-    deadline = time.monotonic() + seconds
+def within(
+    seconds: float, condition: Callable[[], object], pause: float = 0.5, lab: Lab | None = None
+) -> bool:
+    """With a poor ``lab``, the time in which a link is busy does not count."""
+    stopwatch = Stopwatch(lab)
     while not condition():
-        if time.monotonic() > deadline:
+        if stopwatch.seconds() > seconds:
             return False
         time.sleep(pause)
     return True
@@ -81,12 +88,18 @@ def nothing_lost(world: World) -> None:
     if not missing:
         return None
     troubles = [t for t in world.troubles if t.loses and t.settled > time.time() - _LEARNING_S]
-    alone = len(world.open_troubles) <= 1 and len(troubles) == 1
+    failures = [t for t in world.troubles if (t in troubles or t in world.open_troubles) and _is_failure(t)]
+    if len(failures) == 1 and failures[0].loses != "disk" and (confirmed := missing & ledger.confirmed):
+        raise Violation("lost-confirmed", f"{describe(world, confirmed)}; fault: {failures[0].name}")
+    # A replica that is behind excuses more after a crash, but nothing after an orderly stop.
+    alone = len(troubles) == 1 and (
+        failures == troubles
+        if troubles[0].loses == "orderly"
+        else sum(t.name != "burst" for t in world.open_troubles) <= 1
+    )
     causes = {n: [t for t in troubles if _can_lose(world, t, ledger[n], alone)] for n in missing}
     if unexplained := [n for n in missing if not causes[n]]:
-        raise Violation(
-            "lost-write", f"{_describe(world, unexplained)}; faults: {[t.name for t in troubles]}"
-        )
+        raise Violation("lost-write", f"{describe(world, unexplained)}; faults: {[t.name for t in troubles]}")
     untold = [n for n in missing if not any(trouble.told for trouble in causes[n])]
     if any("upgraded since the last apply" in text for text in world.status()["suggestions"]):
         untold = []  # docs/compatibility.md: the old scripts record nothing
@@ -98,18 +111,32 @@ def nothing_lost(world: World) -> None:
             if not any(_covers(world, notice, ledger[n]) for notice in world.notices.values())
         ]
 
-    if unreported() and not within(_NOTICE_S, lambda: world.status() and not unreported(), pause=5):
+    if unreported() and not within(
+        _NOTICE_S, lambda: world.status() and not unreported(), pause=5, lab=world.place.lab
+    ):
         periods = [(n["node"], n["reason"], n["from"], n["until"]) for n in world.notices.values()]
-        raise Violation("silent-loss", f"{_describe(world, unreported())}; notices: {periods}")
-    world.log(f"as the manual says: {_describe(world, missing)}")
+        raise Violation("silent-loss", f"{describe(world, unreported())}; notices: {periods}")
+    world.log(f"as the manual says: {describe(world, missing)}")
     return ledger.excuse(missing)
+
+
+def _is_failure(trouble: Trouble) -> bool:
+    """False for load, for the time after a command that ended well, and for the operator's answer to a failure."""
+    return trouble.name not in ("burst", "promote", "apply") and not trouble.name.startswith("after ")
+
+
+def _replicated_until(world: World, trouble: Trouble) -> float:
+    """The time up to which the replicas had all writes when the trouble began."""
+    bursts = [t.began for t in world.troubles if t.name == "burst" and t.settled > trouble.began]
+    # On thin links, status says ok with a lag of 5 s, and then a disk can stall.
+    return min([trouble.began, *bursts]) - LAG_S * (2 if is_poor(world.setup) else 1)
 
 
 def _can_lose(world: World, trouble: Trouble, write: Acknowledgement, alone: bool) -> bool:
     """docs/failures.md. A fault cannot lose a later write, unless it is a partition."""
     if trouble.loses == "split":
         return write.sent < trouble.ended + _LEARNING_S and (
-            not alone or trouble.told or write.at > trouble.began - LAG_S
+            not alone or trouble.told or write.at > _replicated_until(world, trouble)
         )
     if write.sent > trouble.began + LAG_S * (6 if trouble.loses == "orderly" else 0.4):
         return False
@@ -120,7 +147,7 @@ def _can_lose(world: World, trouble: Trouble, write: Acknowledgement, alone: boo
     has_copy = len(world.servers) > len(world.with_role("primary")) or "aof" in world.file.get(
         "persistence", ""
     )
-    return not has_copy or write.at > trouble.began - LAG_S
+    return not has_copy or write.at > _replicated_until(world, trouble)
 
 
 def _covers(world: World, notice: dict[str, Any], write: Acknowledgement) -> bool:
@@ -132,7 +159,7 @@ def _covers(world: World, notice: dict[str, Any], write: Acknowledgement) -> boo
     return (first or 0) - 2 <= write.at and write.sent <= (last or math.inf) + 2
 
 
-def _describe(world: World, numbers: Collection[int]) -> str:
+def describe(world: World, numbers: Collection[int]) -> str:
     writes = [world.ledger[number] for number in numbers]
     first, last = min(w.at for w in writes), max(w.at for w in writes)
     servers = sorted({w.server for w in writes if w.server})

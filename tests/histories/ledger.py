@@ -33,6 +33,8 @@ class Ledger:
         self._acknowledged: dict[int, Acknowledgement] = {}
         self._eras = [_Era(0, frozenset())]
         self.excused: set[int] = set()
+        #: the writes that WAIT has confirmed for all replicas, since the data was last replaced
+        self.confirmed: set[int] = set()
         #: what an interrupted restore was bringing; either that or the present data must be whole in the end
         self.arriving: set[int] | None = None
 
@@ -74,3 +76,4 @@ class Ledger:
         self._eras[-1].ended = began
         self._eras += [_Era(began, frozenset(), now), _Era(now, frozenset(numbers))]
         self.arriving = None
+        self.confirmed = set()

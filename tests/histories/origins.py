@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
-from . import advice, backups, judges
+from tests.lab import ballast
+
+from . import advice, ages, backups, judges
 from .alerts import Watch
-from .catalogue import fault, in_lab, operation
+from .catalogue import fault, in_lab, is_poor, operation
 from .computer import REFUSED
 from .oldserver import PASSWORD, OldServer
 from .resp import Login, Refused, ask, info
 from .routing import Access
 from .setups import first_file
+from .store import Store
 from .verdicts import NotNow, Violation, require
 from .world import World
 
@@ -47,8 +51,16 @@ def start(world: World) -> None:
         world.app.field_expiry = not world.old and _has_field_expiry(world)
         world.app.fill(_FIRST_WRITES)
         world.app.start()
-    if backups.scheduled(setup) and not in_lab(setup):
+    if is_poor(setup) and not world.old:
+        world.status()
+        ballast.load(world.place.lab, [node.address for node in world.servers], world.admin)
+        world.log("the ballast is loaded")
+    if backups.scheduled(setup) and (is_poor(setup) or not in_lab(setup)):
         backups.timers(world)
+    if is_poor(setup):
+        store = Store(world)
+        assert not backups.scheduled(setup) or store.writes() is not None, "store.py cannot read the store"
+        world.computer.judge = partial(ages.judge, world, store.writes)
     if world.watch:
         world.watch.start()
     advice.settle(world)

@@ -45,6 +45,8 @@ _SETUPS = [
     for more in ("", "watch=yes", "origin=migration")
     for place, shapes in _PLACES.items()
 ]
+_POOR = "place=lab poor=yes system=bookworm clouds=2 clients=public backup=scheduled"
+_SETUPS.append([Step.parse(f"start {_POOR} {shape}").options for shape in _LAB if "hosts=3" in shape])
 
 
 @cache

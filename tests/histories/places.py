@@ -16,7 +16,7 @@ from tests.lab import CLIENT_ADDRESS, Lab
 from tests.lab.hardware import best_available
 from tests.ports import free_block
 
-from .catalogue import Setup
+from .catalogue import Setup, is_poor
 
 #: The host of the proxy. No fault hits it.
 _APPLICATION_HOST = "a40"
@@ -116,7 +116,8 @@ class InLab:
         systems = dict.fromkeys(names, setup["system"])
         if "endpoint" in setup:  # the HAProxy of Debian 11 is too old
             systems[_APPLICATION_HOST] = setup["system"].replace("bullseye", "bookworm")
-        self.lab = stack.enter_context(Lab(systems, layers=layers, shared=self.store, **best_available()))
+        hardware = {"poor": True} if is_poor(setup) else best_available()
+        self.lab = stack.enter_context(Lab(systems, layers=layers, shared=self.store, **hardware))
         for name in names if layers else []:
             self.lab.exec(name, "systemctl disable --now redis-server redis-sentinel", check=False)
         stack.enter_context(self.lab.inside("cli" if setup["clients"] == "public" else "rta"))
@@ -157,7 +158,7 @@ class InLab:
         return self.lab.call(function)
 
     def shell(self, host: str, command: str) -> subprocess.CompletedProcess[str]:
-        return self.lab.exec(host, command, check=False, timeout=300)
+        return self.lab.exec(host, command, check=False, timeout=480)
 
     def path(self, host: str, path: str) -> Path:
         """Follows the links of the host, such as those of ``data_dir``, inside the host."""

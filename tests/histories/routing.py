@@ -46,6 +46,7 @@ class Router:
         self._access = access()
         self._connections: dict[Address, Connection] = {}
         self._servers: dict[int, Address] = {}
+        self._last: Connection | None = None
 
     def close(self) -> None:
         self._servers.clear()
@@ -67,7 +68,8 @@ class Router:
                 if address not in self._connections:
                     with self._access.network():
                         self._connections[address] = Connection(address, self._access.login, self._timeout)
-                replies = self._connections[address].pipeline([*asking, *commands])[len(asking) :]
+                self._last = self._connections[address]
+                replies = self._last.pipeline([*asking, *commands])[len(asking) :]
                 errors = [str(reply).split() for reply in replies if isinstance(reply, Refused)]
                 if not errors or errors[0][0] not in ("MOVED", "ASK") or not isinstance(replies[-1], Refused):
                     break
@@ -80,6 +82,14 @@ class Router:
         elif not asking:
             self._servers[tag] = address
         return replies
+
+    def wait(self, replicas: int, milliseconds: int) -> bool:
+        """Whether this number of replicas confirms the last ``send``. WAIT counts only on the same connection."""
+        try:
+            return self._last.call("WAIT", replicas, milliseconds) >= replicas
+        except (OSError, Refused):
+            self.close()
+            return False
 
     def _first_server(self) -> Address:
         access = self._access

@@ -33,6 +33,8 @@ class Outcome:
     finished: int = 0
     operations: int = 0
     writes: int = 0
+    #: those of the writes since the last restore that WAIT has confirmed for all replicas
+    confirmed: int = 0
     seconds: float = 0
     #: (operation, fault): the operation ran during the fault, or before the deployment had recovered from it
     pairs: list[tuple[str, str]] = field(default_factory=list)
@@ -72,7 +74,7 @@ def run(history: History, commit: str = "", log: Callable[[str], None] = print) 
         if outcome.detail:
             timed_log(f"BROKEN {outcome.detail}")
             _log_hosts(world)
-        outcome.writes = len(world.ledger.all())
+        outcome.writes, outcome.confirmed = len(world.ledger.all()), len(world.ledger.confirmed)
     outcome.history, outcome.seconds = str(replace(history, steps=tuple(ran))), round(time.time() - began)
     return outcome
 

@@ -90,6 +90,16 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
     return setup
 
 
+def poor_setup(rng: random.Random) -> Setup:
+    """A new deployment on three small hosts in two clouds, mostly with an append-only file and backups."""
+    wanted = {"mode": rng.choice(["standalone", "sentinel", "cluster"]), "hosts": "3", "clouds": "2"}
+    setup: Setup = {}
+    while not wanted.items() <= setup.items() or "origin" in setup:
+        setup = random_setup(rng, "lab")
+    usual = {"persistence": "rdb+aof", "backup": "scheduled"} if rng.random() < 0.5 else {}
+    return {**setup, **usual, "poor": "yes"}
+
+
 def _can_take_over(setup: Setup) -> bool:
     return (setup.get("system"), setup["engine"], setup["mode"]) == (
         "bookworm",

@@ -64,7 +64,8 @@ def test_some_step_types_each_command() -> None:
     lines = (ROOT / "docs/commands.md").read_text().splitlines()
     headings = {line.removeprefix("## redkeep ") for line in lines if line.startswith("## redkeep ")}
     commands = {name for name in headings if not any(other.startswith(f"{name} ") for other in headings)}
-    generated = {KINDS[step.name].name for seed in range(300) for step in generate(seed).steps}
+    histories = [*map(generate, range(300)), *(generate(seed, poor=True) for seed in range(30))]
+    generated = {step.name for history in histories for step in history.steps}
     typed = {command for name in generated for command in KINDS[name].commands}
     assert commands - typed == set(LEFT_OUT_COMMANDS), "add a step to tests/histories for the new command"
     assert generated == set(KINDS)

@@ -6,6 +6,8 @@ from __future__ import annotations
 RULES = {
     "two-primaries": "two servers accept writes for one shard",
     "lost-write": "an acknowledged write is missing, and the manual names no such loss",
+    "lost-confirmed": "one failure lost a write that WAIT had confirmed for all replicas",
+    "false-age": "an age is younger than the truth",
     "silent-loss": "an acknowledged write is missing, and Redkeep did not say so",
     "wrong-value": "a deleted key is back, or a value is not the result of its changes",
     "false-ok": "status says ok, but that is not true",

@@ -18,7 +18,7 @@ from tests.preloaded import Process
 
 from .alerts import Watch
 from .application import Application
-from .catalogue import KINDS, Setup
+from .catalogue import KINDS, Setup, is_poor
 from .computer import REFUSED, Computer, Result
 from .ledger import Ledger
 from .oldserver import OldServer
@@ -159,6 +159,8 @@ class World:
         was_calm = self.calm
         before = self._fingerprint() if was_calm else None
         meanwhile = (lambda process: self._interrupt(process, step)) if step else None
+        if words[0] == "apply":  # it may add replicas, so their number is unknown until status says ok
+            self.app.replicas = 0
         result = self.computer.run(
             *words, *(a for a in answers if a not in words), "--json", meanwhile=meanwhile
         )
@@ -181,7 +183,8 @@ class World:
         if result.status in REFUSED:
             return
         if words[0] in ("promote", "salvage") or "--lost" in words or "--accept-loss" in words:
-            self.trouble(words[0], "split", told=True, began=result.began)
+            needs_notice = words[0] == "promote" and is_poor(self.setup)  # when the old primary is back
+            self.trouble(words[0], "split", told=not needs_notice, began=result.began)
         if words[0] == "restore" and result.ok:
             self.restores.append(result.json)
         if words[0] == "migrate" and self.old:
@@ -230,6 +233,10 @@ class World:
             self._aim_probes()
         if status["state"] == "ok":
             self.status_seconds = result.ended - result.began
+            shards = sum(node["role"] == "primary" for node in status["nodes"])
+            self.app.replicas = (
+                math.ceil(len(self.servers) / shards) - 1 if shards and not self.migrating else 0
+            )
         self.notices |= {notice["id"]: notice for notice in status.get("kept", [])}
         return status
 
