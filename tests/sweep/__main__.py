@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.histories.computer import ROOT, download_programs
 from tests.lab import why_unavailable
 
-from . import judge, processes
+from . import judge, poor, processes
 from .access import runner as access
 from .bases import BASES, Base
 from .interruptions import trial
@@ -62,6 +62,9 @@ def main() -> int:
     parser.add_argument(
         "--every", action="store_true", help="of the machines: all cases, not only the real set"
     )
+    parser.add_argument(
+        "--poor", action="store_true", help="only the cases in the lab, on thin links and slow disks"
+    )
     parser.add_argument("--again", action="store_true", help="also run cases that have a result")
     parser.add_argument("--jobs", type=int, default=6, help="the number of deployments at once")
     parser.add_argument(
@@ -77,7 +80,9 @@ def main() -> int:
         parser.error(f"the scenarios are: {' '.join(s.name for s in SCENARIOS)}")
     name = name_of(options.commit)
     commit, begun_by = options.commit and name, options.begun_by and name_of(options.begun_by)
-    results = Results(options.into / (f"{name}-after-{begun_by}" if begun_by else name))
+    poor.choose(options.poor)
+    folder = (f"{name}-after-{begun_by}" if begun_by else name) + "-poor" * options.poor
+    results = Results(options.into / folder)
     if options.action == "report":
         print(results.report(ALLOWED))
         return any(record["outcome"] not in ALLOWED for record in results.latest().values())
@@ -143,6 +148,8 @@ def main() -> int:
 
 def _is_wanted(name: str, base: Base, options: argparse.Namespace) -> bool:
     if any(getattr(options, key) and getattr(base, key) not in getattr(options, key) for key in _FILTERS):
+        return False
+    if options.poor and not base.in_lab:
         return False
     if base.in_lab and (reason := why_unavailable()):
         print(f"{name} is left out: {reason}")

@@ -26,6 +26,7 @@ from tests.lab import why_unavailable
 from tests.lab.namespaces import SMALL_TCP_TABLES, network
 from tests.preloaded import Process
 
+from . import poor
 from .bases import WRITER, Base
 
 _CLONE_NEWNET = 0x40000000
@@ -49,6 +50,7 @@ class Deployment:
         self.place: Place
         setup = {"system": "bookworm", "engine": "redis-package", "clients": "private"}
         setup["hosts"] = str(len(base.file["hosts"]))
+        setup["poor"] = "yes" * poor.is_chosen()
         if base.needs_systemd:
             place = InLab(self.folder, stack, setup, spares=0)
             self.variables, self._ports = {}, {}
@@ -72,6 +74,7 @@ class Deployment:
                 "OTHER_PORT": place.port + 15,
             }
         self.place = place
+        poor.limit_private_links(place.lab)
         self.variables |= {"DISK": place.disk, "STORE": place.store, "NAME": place.name}
         self.computer = Computer(place, self.folder, log, commit)
         self.nodes: list[Node] = []

@@ -16,6 +16,7 @@ from tests.histories.computer import REFUSED, Result
 from tests.histories.resp import Refused, info
 from tests.histories.setups import File
 from tests.histories.verdicts import Violation
+from tests.lab.stopwatch import Stopwatch
 from tests.preloaded import Process
 
 from . import picture
@@ -215,7 +216,7 @@ class Judge:
         began, faults = time.time(), []
 
         def watch(process: Process) -> None:
-            all_up = began
+            all_up, stopwatch = began, Stopwatch(self._deployment.place.lab)
             while process.poll(0.5) is None:
                 if self._base.edits_keys or all(run_id for run_id, _ in self._processes()):
                     all_up = time.time()  # the edit of a key can remove a server
@@ -225,7 +226,7 @@ class Judge:
                     self._workload.follow()
                 if (pause := self._workload.longest_pause(began)) > _OUTAGE_FACTOR * self._pause_s:
                     raise Fault("writes-stop", f"for {pause:.0f} s or more: {self._workload.last_error}")
-                if time.time() - began > _HANG_S:
+                if stopwatch.seconds() > _HANG_S:
                     raise Fault("bad-output", f"{command} did not end within {_HANG_S} s")
 
         def kill_at_fault(process: Process) -> None:

@@ -15,11 +15,14 @@ from tests.histories.ledger import Ledger
 from tests.histories.resp import Address, Connection, ask
 from tests.histories.routing import Access, Router
 from tests.histories.writes import tag_of
+from tests.lab import ballast
 
 from .deployment import Deployment, Fault
 
 #: The keys of the application, and Redkeep's short-lived test keys.
 _CHANGING = re.compile(r"\{t\d+\}|^redkeep:")
+#: To read the ballast over a thin link would take minutes.
+_NOT_COMPARED = re.compile(rf"{_CHANGING.pattern}|^ballast:")
 #: Enough for each kind of write, including transactions, to occur several times.
 _FIRST_WRITES = 80
 
@@ -28,6 +31,8 @@ class Workload:
     def __init__(self, deployment: Deployment, stack: ExitStack) -> None:
         self._deployment, self._cluster = deployment, deployment.base.mode == "cluster"
         self._write_every_kind()
+        if (lab := deployment.place.lab) and lab.poor:
+            ballast.load(lab, [node.address for node in deployment.servers], deployment.admin)
         self._contents, self._dumps = self._read(), self._dump()
         self._app = Application(deployment.writer_access(), Ledger())
         stack.callback(self._app.close)
@@ -118,7 +123,7 @@ class Workload:
             with closing(Connection(address, self._deployment.admin, 30)) as server:
                 for database in re.findall(r"db(\d+):", server.call("INFO", "keyspace")):
                     server.call("SELECT", database)
-                    keys = sorted(key for key in server.call("KEYS", "*") if not _CHANGING.search(key))
+                    keys = sorted(key for key in server.call("KEYS", "*") if not _NOT_COMPARED.search(key))
                     reads = [[command, key] for key in keys for command in ("DUMP", "PEXPIRETIME")]
                     dumps[address, database] = keys, server.pipeline(reads)
         return dumps
@@ -126,7 +131,9 @@ class Workload:
     def _read(self) -> everykind.Contents:
         contents = everykind.Contents()
         for address in self._deployment.primaries():
-            part = everykind.read(self._servers(address), lambda key: _CHANGING.search(key.decode("latin-1")))
+            part = everykind.read(
+                self._servers(address), lambda key: _NOT_COMPARED.search(key.decode("latin-1"))
+            )
             with closing(Connection(address, self._deployment.admin, 30)) as server:
                 # A HyperLogLog is compared by its count: hll-sparse-max-bytes decides about its bytes.
                 keys = [key for database, key in part.keys if database == 0]

@@ -16,6 +16,7 @@ from tests.histories.computer import Computer
 from tests.histories.setups import ENGINES
 from tests.histories.verdicts import Violation
 from tests.lab import Lab
+from tests.sweep import poor
 
 from . import table
 from .held import Held
@@ -48,8 +49,9 @@ class Trial:
         self.members = ["a11", "a12"] if case.mode == "standalone" else ["a11", "a12", "a13"]
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="redkeep-access-")))
         self.lab = stack.enter_context(
-            Lab([*self.members, _APPLICATION_HOST, *[_STRANGER] * case.allow_from])
+            Lab([*self.members, _APPLICATION_HOST, *[_STRANGER] * case.allow_from], poor=poor.is_chosen())
         )
+        poor.limit_private_links(self.lab)
         self.computer = Computer(self, self.folder, log, commit)
         self.promises, self.tries = table.promises(), 0
         #: a difference from the table -> the clients and ports that show it

@@ -14,10 +14,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.histories.computer import Computer, Result
+from tests.histories.resp import address_of
 from tests.histories.routing import Access
 from tests.histories.setups import ENGINES
 from tests.histories.verdicts import Violation
-from tests.lab import Lab
+from tests.lab import Lab, ballast
+from tests.lab.stopwatch import Stopwatch
+from tests.sweep import poor
 
 from .application import TAGS, Application, Write, key
 from .cases import Case
@@ -47,7 +50,8 @@ class Night:
         self.is_private = case.event == "private"
         hosts = [*members, *self.spares, *[APPLICATION_HOST] * self.is_private]
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="redkeep-machines-")))
-        self.lab = stack.enter_context(Lab(hosts, shared=STORE))
+        self.lab = stack.enter_context(Lab(hosts, shared=STORE, poor=poor.is_chosen()))
+        poor.limit_private_links(self.lab)
         stack.push(self._log_hosts)
         self.computer = Computer(self, self.folder, log, commit)
         self.replicas, self.commands, self.stored_second = case.replicas, 0, 0
@@ -59,6 +63,11 @@ class Night:
         self.edit(members)
         self.must("apply", "--yes")
         self.read_settings()
+        if self.lab.poor:
+            admin = Access.from_urls(self.must("url", "--user", "admin", "--reveal", "--json").json, False)
+            servers = [address_of(node["announced"]) for node in self.servers()]
+            with self.access.network():
+                ballast.load(self.lab, servers, admin.login)
         self.application = Application(lambda: self.access)
         stack.callback(self.application.stop)
         self.wait_for_writes()
@@ -138,12 +147,12 @@ class Night:
         """Types what ``status`` advises until all is well. If it has no key ``next``, as in 0.2.0, first ``manual``."""
         if manual and self.computer.commit and "next" not in self.status():
             self.type(*manual)
-        deadline = time.monotonic() + _PATIENCE_S
+        stopwatch = Stopwatch(self.lab)
         while (words := self.advice(status := self.status())) or status.get("state") != "ok":
             if words:
                 self.type(*words)
-                deadline = time.monotonic() + _PATIENCE_S
-            elif time.monotonic() > deadline:
+                stopwatch = Stopwatch(self.lab)
+            elif stopwatch.seconds() > _PATIENCE_S:
                 raise Violation("dead-end", f"no advice: {status.get('problems') or status}")
             else:
                 time.sleep(3)
@@ -192,7 +201,7 @@ class Night:
         """Call it before these hosts lose their disks. Notes the writes that other disks have."""
         self.wait_for_writes()
         writes, nodes = self.writes(), self.servers()
-        time.sleep(1)  # for the replicas
+        time.sleep(5 if self.lab.poor else 1)  # for the replicas, and their disks
         safe = {node["primary"] or node["name"] for node in nodes if node["host"] not in destroyed}
         primaries = [node["name"] for node in nodes if node["role"] == "primary"]
         tags = set(TAGS) if len(safe) == len(primaries) else self._tags_of(safe)
