@@ -26,7 +26,7 @@ NEEDED = {
     tr("the kernel's settings"): ("sysctl",),
     tr("Redkeep's firewall"): ("nft",),
     "backups": ("cmp", "xargs"),
-    tr("backups of Valkey 9 with TLS"): ("openssl",),
+    tr("backups with TLS"): ("openssl",),
     tr("the append-only file"): ("awk",),
     "data_dir": ("mountpoint",),
     tr("taking over servers"): ("awk", "setsid", "ss", "xargs"),

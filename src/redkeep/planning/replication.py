@@ -199,7 +199,9 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
                 "it still lists {stale}, which is no longer the address of a server",
                 stale=", ".join(map(str, stale[:3])),
             )
-            yield desired.node(name).step("reset", "reset-sentinel", why)
+            # Port 0 is left by ``redis-cli --rdb``, or by a backup of an earlier release. It was never a server.
+            args = {} if any(address.port for address in stale) else {"harmless": True}
+            yield desired.node(name).step("reset", "reset-sentinel", why, **args)
         elif primary_view and desired.node(name).announced in entry.sentinels and not entry.down_sentinels:
             yield desired.node(name).step(
                 "reset", "reset-sentinel", tr("it lists itself as another Sentinel")

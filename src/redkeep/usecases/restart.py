@@ -75,7 +75,11 @@ async def restart(
         edited = deployment.edit.waits and any(
             until_restart(node, state.observed) for node in state.desired.servers
         )
-        pending = [s for s in plan_all_steps(state.desired, state.observed) if s.stage != "restart" or edited]
+        pending = [
+            step
+            for step in plan_all_steps(state.desired, state.observed)
+            if (step.stage != "restart" or edited) and not step.args.get("harmless")
+        ]
         if pending and forced:
             emit(Note(tr("the deployment needs more steps: {apply}", apply=Run("apply"))))
             checks = await verify(deployment, state, seconds=0)

@@ -79,6 +79,7 @@ def replica_lines(values: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
     return tuple(
         ReplicaLine(_address(f), f.get("state", ""), integer(f.get("offset", 0)), integer(f.get("lag", -1)))
         for f in (info_fields(values[key]) for key in keys)
+        if f.get("port") != "-1"  # a backup that receives its snapshot (hostscripts/backup/snapshot.sh)
     )
 
 

@@ -45,6 +45,7 @@ umask 077
 #include backup/common.sh
 #include backup/missed.sh
 #include backup/owner.sh
+#include backup/snapshot.sh
 #include backup/take.sh
 #include backup/summary.sh
 #include backup/prove.sh

@@ -82,10 +82,9 @@ def _purposes(deployment: Session, state: State, name: str) -> list[str]:
         "the servers' own user": has_user,
         "creating the servers' user": has_user and not facts.identity,
         "backups": spec.backup,
-        "backups of Valkey 9 with TLS": spec.backup
+        "backups with TLS": spec.backup
         and (state.tls.on or state.tls.goal)
-        and engine.flavor == "valkey"
-        and engine.version.major >= 9,
+        and (spec.mode == "sentinel" or (engine.flavor == "valkey" and engine.version.major >= 9)),
         "the append-only file": spec.aof,
         "data_dir": spec.data_dir_of(name),
         "taking over servers": state.request.takes_over,
