@@ -25,6 +25,7 @@ from redkeep.backup.hosts import (
 from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, warn_of_unreadable
+from redkeep.backup.snapshotsources import snapshot_sources
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.messages import tr
@@ -33,7 +34,6 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.finding import by_key
 from redkeep.model.sizes import human
-from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.budget import load_needs
 from redkeep.planning.derive import State
@@ -105,7 +105,7 @@ async def take_while_locked(deployment: Session, state: State, kind: str, emit: 
     ``kind`` is "now" for a manual backup, and "restore" for the backup that is taken before a restore.
     """
     require_primaries(deployment, state)
-    sources = _snapshot_sources(state)
+    sources = await _sources(deployment, state)
     id_ = new_id(datetime.now(UTC))
 
     async def take_on(host: str, nodes: list[DesiredNode]) -> list[str]:
@@ -321,29 +321,18 @@ def host_for(state: State, snapshot: ShardSnapshot) -> str:
     return next((h for h in hosts if host_of(snapshot.name, snapshot.installation) == h), hosts[0])
 
 
-def _snapshot_sources(state: State) -> list[DesiredNode]:
-    """Returns the server from which each shard's snapshot is taken: a healthy replica, or else the primary.
-
-    ``restore/places/job.py`` has the same rule.
-    Raises ``RefusedError`` if no primary answers.
-    """
-    views = state.observed.views
-    sources = []
-    for primary in primaries_of(state):
-        view = views.get(primary.name)
-        if view is None or (view.cluster and not view.cluster.me.slots):
-            continue
-        answering = (other for other in state.desired.servers if other.name in views)
-        replicas = (other for other in answering if _replicates_from(views[other.name], primary, view))
-        sources.append(next(replicas, primary))
-    if not sources:
-        raise RefusedError(tr("no primary answers"), where=state.desired.spec.name, next=Run("status"))
-    return sources
-
-
-def _replicates_from(view: NodeView, primary: DesiredNode, primary_view: NodeView) -> bool:
-    if view.role != "replica" or not view.link_up or view.syncing:
-        return False
-    if view.cluster and primary_view.cluster:
-        return view.cluster.me.primary_id == primary_view.cluster.my_id
-    return view.primary == primary.announced
+async def _sources(deployment: Session, state: State) -> list[DesiredNode]:
+    """Raises ``RefusedError`` if no primary answers."""
+    views, desired = state.observed.views, state.desired
+    primaries = [
+        node.name
+        for node in primaries_of(state)
+        if (view := views.get(node.name)) and (not view.cluster or view.cluster.me.slots)
+    ]
+    if not primaries:
+        raise RefusedError(tr("no primary answers"), where=desired.spec.name, next=Run("status"))
+    others = [node.name for node in desired.servers if node.name in views.keys() - primaries]
+    names = await snapshot_sources(
+        primaries, others, lambda name: deployment.fleet.call(desired.node(name), "INFO", "replication")
+    )
+    return [desired.node(name) for name in names]

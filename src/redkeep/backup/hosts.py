@@ -47,7 +47,7 @@ _STORE_LINES = re.compile(
 #: Forgets what the previous store has, so that the timers take a new snapshot and begin new chains.
 _FORGET_STORE = (
     "rm -rf done-* proved seen looked lost writes problem-* chain-*/../ended-* chain-*/id chain-*/unproved "
-    "&& touch store-changed"
+    "chain-*/uploaded chain-*/earlier && touch store-changed"
 )
 
 

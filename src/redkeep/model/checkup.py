@@ -239,7 +239,7 @@ class BackupTimes(Value):
 
     #: the time of the newest verified snapshot; 0 if there is none
     snapshot: int
-    #: all hosts have backed up every write up to this time; ``None`` if only snapshots are stored
+    #: the store has every write of every shard up to this time; ``None`` if that is unknown, or only snapshots are stored
     writes: int | None = None
     #: writes after this time are backed up, but not verified yet
     unverified_since: int | None = None
@@ -265,6 +265,12 @@ class BackupTimes(Value):
     missing_programs: Mapping[str, str] = field(default_factory=dict)
     #: false if no host with backups answers, so that nothing is known
     is_known: bool = True
+    #: if the hosts that answer have stored no writes of some shard: the time since which they should have
+    writes_awaited_since: int | None = None
+
+    @property
+    def stores_writes(self) -> bool:
+        return bool(self.writes or self.writes_awaited_since)
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("snapshot", "writes", "looked")

@@ -17,6 +17,7 @@ from redkeep.hostscripts import invocation
 from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.files import RemoteFile
+from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.planning.derive import State
 from redkeep.planning.health.clocks import MAX_CLOCK_ERROR_S, wrong_by
 from redkeep.run.session import Session
@@ -91,9 +92,21 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     ahead = _WRONG_TIMESTAMPS.match(next(iter(recorded.values()), ""))
     if settings.every is None:
         return BackupTimes(0, problem=problems[0]) if problems else None
-    # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
-    # it also holds the time of the oldest unverified write.
-    writes = times_in("writes")
+    # The file "writes" has the time of the last run without a failure, and perhaps that of the oldest unverified write.
+    runs = times_in("writes")
+    uploaders = [host for host, record in states.items() if record.get("stores-writes") == "yes"]
+    writes = stored_until(
+        (second, text.partition(" ")[2])
+        for host in uploaders
+        for key, text in states[host].items()
+        if key.startswith("chain-")
+        for second in times_of(host, key)[:1]
+        if second < limit
+    )
+    # Another server takes over the uploads after a change, or while a host is off. Its runs fail if it cannot.
+    awaited = max(latest("settings"), latest("unfinished.json"))
+    if any(node.host not in states for node in state.desired.servers):
+        awaited = max(awaited, min((times[0] for times in runs), default=0))
     since = None if snapshot else await _scheduled_since(deployment, hosts)
     wanted = store_id(settings.to, deployment.secrets_file.passwords.get(BACKUP, ""))
     other_store = [
@@ -105,8 +118,9 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         lost=lost if 0 <= time.time() + MAX_CLOCK_ERROR_S - lost < _LOSS_COUNTS_S else None,
         missing_programs={host: record["missing"] for host, record in states.items() if "missing" in record},
         is_known=any(node.host in states for node in state.desired.servers),
-        writes=min((times[0] for times in writes), default=None),
-        unverified_since=min((times[1] for times in writes if len(times) > 1), default=None),
+        writes=writes,
+        writes_awaited_since=awaited if uploaders and not writes else None,
+        unverified_since=min((times[1] for times in runs if len(times) > 1), default=None),
         problem=problems[0] if problems else "",
         node_ahead=ahead[1] if ahead else "",
         scheduled_since=since and max(since, latest("store-changed")),
@@ -115,6 +129,17 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         journal=deployment.systemd,
         unscheduled=not deployment.systemd and time.time() - latest("due-ran") > _SCHEDULER_SILENCE_S,
     )
+
+
+def stored_until(chains: Iterable[tuple[int, str]]) -> int | None:
+    """Returns the last second that every hash slot has reached. Each chain is its last second and its slots."""
+    covered: set[int] = set()
+    for second, slots in sorted(chains, reverse=True):
+        with contextlib.suppress(ValueError):
+            covered.update(range(SLOTS) if slots == "all" else in_ranges(parse_ranges(slots)))
+        if len(covered) == SLOTS:
+            return second
+    return None
 
 
 async def record_verified(deployment: Session, hosts: Iterable[str], second: int) -> None:

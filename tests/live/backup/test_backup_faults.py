@@ -137,7 +137,7 @@ def site(tmp_path_factory: pytest.TempPathFactory, store: FaultyStore) -> Iterat
     configure_backups(site, store)
     try:
         site.apply()
-        upload_writes(site)  # writes are stored from the second run on
+        upload_writes(site)
         run_backup_script(site, "due")
         yield site
     finally:
@@ -224,8 +224,10 @@ def test_host_crash_during_upload_loses_no_backup(site: Site, store: FaultyStore
     delete_snapshot(site, store)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
-    time_file = {"writes": "writes", "due": "proved"}[command]
-    (deployment_folder(site) / "backup" / time_file).write_text("1000000000")  # last success: long ago
+    if command == "writes":
+        stored = site.run("status", "--json").json["backup"]["writes"]
+    else:
+        (deployment_folder(site) / "backup/proved").write_text("1000000000")  # last success: long ago
     uploading = threading.Event()
     store.on_first_megabyte = uploading.set
     upload = subprocess.Popen([str(deployment_folder(site) / "bin/backup"), command], start_new_session=True)
@@ -234,7 +236,7 @@ def test_host_crash_during_upload_loses_no_backup(site: Site, store: FaultyStore
     upload.wait()
     store.on_first_megabyte = None
     if command == "writes":
-        assert "days" in backup_evidence(site)
+        assert site.run("status", "--json").json["backup"]["writes"] == stored
     else:  # a restore of an earlier test can have left a backup of its own
         verified = [
             b["id"] for b in site.run("backup", "list", "--json").ok().json["backups"] if b["verified"]

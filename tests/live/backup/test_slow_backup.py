@@ -41,7 +41,9 @@ def test_sentinels_do_not_learn_of_a_snapshot_from_the_primary(tmp_path, build, 
         primary = site.admin(site.port)
         primary.mset({f"key:{n}": n for n in range(24)})
         primary.config_set("rdb-key-save-delay", 500_000)  # Sentinels read INFO every ten seconds
-        with started(site, "take", "20200101-000001", deployment_folder(site) / str(site.port), "now") as take:
+        with started(
+            site, "take", "20200101-000001", deployment_folder(site) / str(site.port), "now"
+        ) as take:
             assert take.wait(200) == 0, take.stderr.read()
         assert ports_in_sentinels(site) == set(site.servers[1:])
         assert site.run("backup", "verify", "20200101-000001", "--json").ok().json["keys"] == 24

@@ -81,7 +81,7 @@ def server(build: Build, folder: Path, config: str = "") -> Iterator[Servers]:
 
 
 def upload_writes(site: Site) -> None:
-    """Runs the timer's job twice, because a server becomes the source of a chain in the second run."""
+    """Runs the timer's job twice, because a server that takes over from another one waits for a run."""
     for _ in range(2):
         until(lambda: not run_backup_script(site, "writes").returncode, what="the store to have the writes")
 

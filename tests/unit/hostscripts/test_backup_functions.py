@@ -135,3 +135,23 @@ def test_only_commands_count_as_flushes(commands, found, tmp_path):
     (tmp_path / "piece").write_bytes(commands + b"#TS:1700000009\r\n")
     output = call("backup", "find_flushes 1700000000 <piece", folder=tmp_path)[1]
     assert output.splitlines() == [*found, "stamp 1700000009"]
+
+
+def test_a_replica_has_the_writes_of_the_last_second_whose_offset_it_has_reached(tmp_path):
+    def run(second, of_primary, own, history=A):
+        reply = info(master_replid=history, master_repl_offset=own)
+        return call("backup", f'note_position . {second} {A},{of_primary} "$1"', reply, folder=tmp_path)[
+            1
+        ].split()
+
+    assert run(60, 100, 100) == []
+    assert run(120, 200, 150) == ["60", "60"]
+    assert run(180, 300, 250) == ["120", "60"]
+    assert run(240, 400, 999, history=B) == ["0", "0"]
+    assert run(300, 500, 500) == []
+
+
+def test_the_stored_writes_are_read_from_the_files_of_a_release(tmp_path):
+    (tmp_path / "uploaded").write_text("base.rdb.gz;9\nchain.json;9\n0-5-100.aof.gz;9\n5-5-160.aof.gz;9\n")
+    (tmp_path / "source").write_text(f"{A} 0-99,200\n")
+    assert call("backup", "stored_until .", folder=tmp_path) == (0, "160 0-99,200\n")

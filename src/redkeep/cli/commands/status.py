@@ -62,7 +62,7 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
             )
 
         result = run(look)
-    losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.writes))
+    losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.stores_writes))
     show(result, json, lambda result: _text(result, shown) + losses, _colours(result))
     return ERRORS_FOUND if result.state == "down" else 0
 
@@ -136,6 +136,8 @@ def _backup_line(backup: BackupTimes) -> str:
         text += tr("; seen in the store {age} ago", age=ago(backup.looked))
     if backup.writes:
         text += tr("; writes backed up {age} ago", age=ago(backup.writes))
+    elif backup.stores_writes:
+        text += tr("; the age of the backed-up writes is unknown")
     return wrapped(text, "", "  ")
 
 

@@ -13,7 +13,7 @@ from redkeep.model.lossnotices import loss_notices
 @rule("writes-may-be-missing", "warning")
 def writes_may_be_missing(checkup: Checkup) -> Iterator[FindingDraft]:
     for notice in loss_notices(
-        checkup.possible_losses, stores_writes=bool(checkup.backup and checkup.backup.writes)
+        checkup.possible_losses, stores_writes=bool(checkup.backup and checkup.backup.stores_writes)
     ):
         evidence = f"{notice.what}. {notice.files} {', '.join(notice.places)}".strip()
         subject = listed((copy.id for copy in notice.copies), 1)

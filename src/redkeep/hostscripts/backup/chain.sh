@@ -19,7 +19,8 @@ AOF_DELAY_S=3
 DAY=86400
 
 # writes: uploads the new writes of this host's servers. The timer and restore/command.py run it. The file backup/writes
-# records the time of the last success, and the time of the oldest unverified write.
+# records the time of the last run without a failure, and that of the oldest unverified write. Such a run might have
+# uploaded nothing: see storeduntil.sh.
 writes() {
     local node failed=0 now
     export SCHEDULED=writes
@@ -50,12 +51,10 @@ after_move() {
     done
 }
 
-# upload_writes NODE_FOLDER: uploads new writes if is_source (schedule.sh) chose this server in this run and also in the
-# previous run. Without the second condition, each restart of a replica would make the primary upload a whole base. A
-# primary also uploads for ten minutes after a replica's full resynchronization, because that replica's chain lacks the
-# writes just before its new base.
+# upload_writes NODE_FOLDER: uploads the new writes of a server, if that is its duty (source.sh).
+# Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
-    local node=$1 data=$1/data/appendonlydir folder lock now slots info manifest base since ahead status
+    local node=$1 data=$1/data/appendonlydir folder lock now slots info primary nodes='' duty goal manifest base since ahead
     open_node "$node"
     folder=$BASE/backup/chain-$PORT
     make_chain_folder "$node"
@@ -64,22 +63,24 @@ upload_writes() {
     name=$(chain_name "$folder" "$PORT")
     now=$(date +%s)
     info=$(query_node INFO)
+    primary=$(info_of_primary "$info")
+    if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
     note_restart "$node/data" "$folder" "$info" "$now"
-    slots=$(shard_slots)
+    slots=$(shard_slots "$nodes")
     note_slots "$folder" "$slots"
-    "$SELF" is_source "$node"
-    status=$?
-    ! sent_full_sync "$folder" "$info" "$now" || [ $status = 2 ] || status=0
-    case $status in
-        0) ;;
-        1) rm -f "$folder"/{chosen,unproved,id,*.rdb,*.aof} && return ;;
-        *) exit 1 ;;
-    esac
-    [ -e "$folder/chosen" ] || { touch "$folder/chosen" && return; }
+    duty=$(duty "$folder" "$info" "$primary" "$nodes" "$now") || exit
+    if [ "$duty" = finish ] && { [ -z "$slots" ] || [ ! -e "$folder/id" ] || field_is master_link_status down "$info"; }; then
+        duty=nothing
+    fi
+    if [ "$duty" = nothing ]; then leave_chain "$folder"; fi
+    if [ "$duty" = nothing ] || [ "$duty" = wait ]; then return 0; fi
+    goal=$(position_in "$primary")
+    info=$(info_after_catching_up "$goal" "$info")
+    BEHIND=$(note_position "$folder" $((now - AOF_DELAY_S)) "$goal" "$info")
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
     [ -e "$data/appendonly.aof.manifest" ] || fail "$HOST:$PORT has no append-only file yet"
-    [ "$(field role "$info")" = master ] || [ "$(field master_link_status "$info")" = up ] ||
+    field_is role master "$info" || field_is master_link_status up "$info" ||
         fail "the replica $HOST:$PORT has no link to its primary"
     manifest=$(<"$data/appendonly.aof.manifest")
     base=$(manifest_files b <<<"$manifest")
@@ -108,6 +109,7 @@ upload_writes() {
         end_chain "$data" "$folder" "$manifest" "$(field run_id "$info") $slots"
     fi
     rm -f "$folder"/{*.rdb,*.aof}
+    if [ "$duty" = finish ]; then return 0; fi
     # If the clock was ahead, a restarted server appends to a file that still has timestamps in the future.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
         query_node BGREWRITEAOF >/dev/null
@@ -122,11 +124,21 @@ upload_writes() {
     check_clock "$ahead" "$now"
 }
 
+# leave_chain FOLDER: another server is the source. After five minutes, the end of this server's chain says nothing
+# about the end of the store.
+leave_chain() {
+    if [ -e "$1/uploaded" ]; then find "$1/uploaded" -mmin +5 -delete; fi
+    rm -f "$1"/{unproved,earlier,id,*.rdb,*.aof}
+}
+
+# forget_chain FOLDER: the store lacks the chain, or its times are wrong.
+forget_chain() { rm -f "$1"/{id,uploaded,earlier}; }
+
 # compare_with_store FOLDER: checks that the store has what was uploaded. If it lacks the base, as a new store does, the
 # chain is given up. If it lacks a piece, the next upload begins there. Writes the other pieces to $TEMP/leftovers.
 compare_with_store() {
     local folder=$1 missing start end size
-    [ "$(cat "$folder/store" 2>/dev/null || echo "${STORE-}")" = "${STORE-}" ] || { rm "$folder/id" && return; }
+    [ "$(cat "$folder/store" 2>/dev/null || echo "${STORE-}")" = "${STORE-}" ] || { forget_chain "$folder" && return; }
     list_objects "chains/$name/$(<"$folder/id")" >"$TEMP/stored"
     if [ ! -e "$folder/name" ]; then # a chain from before an upgrade: take the list from the store
         {
@@ -135,7 +147,7 @@ compare_with_store() {
                 [ "$end" -gt "$(<"$folder/sent")" ] || echo "$start-$end-$size"
             done
         } >"$folder/uploaded"
-        [ "$(grep -c '^[bc]' "$folder/uploaded")" = 2 ] || { rm "$folder/id" && return; }
+        [ "$(grep -c '^[bc]' "$folder/uploaded")" = 2 ] || { forget_chain "$folder" && return; }
         echo "$name" >"$folder/name"
     fi
     missing=$(grep -m 1 -vxFf "$TEMP/stored" "$folder/uploaded")
@@ -146,24 +158,14 @@ compare_with_store() {
             echo "${missing%%-*}" >"$folder/sent"
             sed -i "/^$missing\$/,\$d" "$folder/uploaded"
             ;;
-        *) rm "$folder/id" && return ;;
+        *) forget_chain "$folder" && return ;;
     esac
     grep -vxFf "$folder/uploaded" "$TEMP/stored" | sed -n 's/\(\.aof\.gz\);.*/\1/p' >"$TEMP/leftovers"
 }
 
-# sent_full_sync FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
-sent_full_sync() {
-    local folder=$1 info=$2 now=$3 count last='' until=''
-    count=$(number_field sync_full "$info")
-    [ ! -e "$folder/synchronized" ] || read -r last until <"$folder/synchronized"
-    [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$((now + 600))
-    echo "${count:-0} ${until:-0}" >"$folder/synchronized"
-    [ "$(field role "$info")" = master ] && [ "$now" -lt "${until:-0}" ]
-}
-
 # begin_chain FOLDER BASE SINCE SLOTS RUN_ID FORK_FIELDS: uploads the base, and then its receipt.
 begin_chain() {
-    local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 fork=$6 id
+    local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 fork=$6 id earlier
     id=$(date -u +%Y%m%d-%H%M%S)
     name=$(stored_name "$PORT")
     rm -f "$TEMP/leftovers" "$folder"/{flushes,stamp,hole}
@@ -173,6 +175,9 @@ begin_chain() {
         "$name" "$id" "$slots" "$since" "$fork" "$(stat -c %s "$folder/$base")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" \
         "$(memory_limit)" >"$TEMP/receipt"
     store_file "$TEMP/receipt" "chains/$name/$id/chain.json" || store_failed
+    earlier=$(stored_until "$folder")
+    echo "$earlier" >"$folder/earlier"
+    echo "$since" >"$folder/since"
     printf 'base.rdb.gz;%d\nchain.json;%d\n' "$(uploaded_bytes)" "$(wc -c <"$TEMP/receipt")" >"$folder/uploaded"
     echo "$name" >"$folder/name"
     echo "${STORE-}" >"$folder/store"
@@ -193,11 +198,16 @@ upload_commands() {
         total=$hole until=$(last_whole_second "$folder" "$hole")
         echo "$hole" >"$folder/hole"
     fi
+    if [ -n "$BEHIND" ]; then
+        if [ "$until" -gt "${BEHIND% *}" ]; then until=${BEHIND% *}; fi
+        echo "${BEHIND#* }" >"$folder/behind"
+    fi
     chain=chains/$name/$(<"$folder/id")
     piece=$start-$total-$until.aof.gz
     commands_between "$folder" "$start" "$total" | gzip -1 | upload "$chain/$piece" $((total - start)) || store_failed
     # On a full disk, a piece that is missing from this list must not count as sent: it would be deleted.
     echo "$piece;$(uploaded_bytes)" >>"$folder/uploaded" && echo "$total" >"$folder/sent.new" && mv "$folder/sent.new" "$folder/sent"
+    if [ -z "$BEHIND" ] && [ -e "$folder/behind" ]; then rm "$folder/behind"; fi
     note_flushes "$folder" "$start" "$total"
     grep -svxF "$piece" "$TEMP/leftovers" | head -n 20 | while IFS= read -r file; do discard "$chain/$file" </dev/null; done
     return 0
@@ -221,9 +231,10 @@ end_chain() {
             file=$(manifest_files b <<<"$manifest")
             ln "$data/$file" "$ended/next/appendonlydir/$file" || exit 1
             echo "$name" >"$ended/name"
-            # Equal keys at both ends say nothing about the seconds in which the file was off.
-            follows_directly "${data%/*}" "$(manifest_files i <<<"$manifest" | head -n 1)" ||
+            # Equal keys at both ends say nothing about the seconds in which the file was off, or the replica behind.
+            if [ -n "$BEHIND" ] || ! follows_directly "${data%/*}" "$(manifest_files i <<<"$manifest" | head -n 1)"; then
                 sed -n 's/.*-\([0-9]*\)\.aof\.gz;.*/\1/p' "$folder/uploaded" | sort -n | tail -n 1 >"$ended/until"
+            fi
             mv "$folder/id" "$ended/id"
         fi
     fi

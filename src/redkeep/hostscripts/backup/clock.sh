@@ -21,8 +21,9 @@ clock_ahead() {
         if [ -e "$folder/id" ]; then
             printf '{"name": "%s", "chain": "%s", "limit": %d, "version": 1}\n' "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1)) >"$TEMP/limit"
             store_file "$TEMP/limit" "chains/$name/$(<"$folder/id")/limit.json" || store_failed
-            rm -f "$folder"/{id,*.rdb,*.aof}
+            rm -f "$folder"/{*.rdb,*.aof}
         fi
+        forget_chain "$folder"
         ahead=$((last + 300)) run=$run_id # the clock might have stayed ahead for some minutes after the previous run
     fi
     [ "$run" = "$run_id" ] || [ "${ahead:-0}" -le "$now" ] || ahead=$now

@@ -49,6 +49,8 @@ umask 077
 #include backup/take.sh
 #include backup/summary.sh
 #include backup/prove.sh
+#include backup/behind.sh
+#include backup/source.sh
 #include backup/schedule.sh
 #include backup/prune.sh
 #include backup/fork.sh
@@ -56,6 +58,7 @@ umask 077
 #include backup/damage.sh
 #include backup/clock.sh
 #include backup/chainfiles.sh
+#include backup/storeduntil.sh
 #include backup/chain.sh
 #include backup/flushes.sh
 #include backup/provechain.sh

@@ -21,18 +21,3 @@ is_replaced_primary() {
     [ "$MODE" = standalone ] && [ $((2 * $(grep -c state=online <<<"$1") + 1)) -le ${#TARGETS[@]} ] && [ -n "$(missed_restore)" ]
 }
 
-# require_caught_up: waits until the open node has what its primary has now. After a freeze, its link still seems to be up.
-require_caught_up() {
-    local info goal offset until=$((SECONDS + QUERY_SECONDS))
-    info=$(query_node INFO replication)
-    field_is role slave "$info" || return 0
-    goal=$(query "$(field master_host "$info"),$(field master_port "$info")" INFO replication)
-    while offset=$(number_field master_repl_offset "$goal") && [ "$SECONDS" -lt $until ]; do
-        info=$(query_node INFO replication)
-        field_is master_replid "$(field master_replid "$goal")" "$info" && read_number master_repl_offset "$info" &&
-            [ "$VALUE" -ge "$offset" ] && return
-        sleep 0.2
-    done
-    fail "the replica $HOST:$PORT is behind its primary; the next try is in 5 minutes"
-}
-

@@ -1,58 +1,5 @@
 # ---------------------------------------------------------------- scheduled backups
 
-# is_source NODE_FOLDER: whether this server takes the backups of its shard. That is the first healthy replica, or the
-# primary if there is none. Each server decides by itself, so no leader is needed. Status 2 means that it cannot be
-# decided at the moment.
-is_source() {
-    open_node "$1"
-    local info primary_info first
-    if [ "$MODE" = cluster ]; then
-        is_cluster_source "$(query_node CLUSTER NODES)"
-        return
-    fi
-    info=$(query_node INFO)
-    primary_info=$info
-    [ "$(field role "$info")" != slave ] || primary_info=$(query "$(field master_host "$info"),$(field master_port "$info")" INFO)
-    sentinels_agree "$(field run_id "$primary_info")" || { echo "$HOST:$PORT: no majority of Sentinels confirms this server's primary" >&2 && exit 2; }
-    ! is_replaced_primary "$primary_info" || { echo "$HOST:$PORT has missed a restore, and its keys are outdated" >&2 && exit 2; }
-    first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$primary_info" | sort | head -n 1)
-    if [ "$(field role "$info")" = master ]; then
-        [ -z "$first" ]
-    else
-        [[ $first =~ ip=(.*),port=(.*),state ]] && is_self "${BASH_REMATCH[1]}" "${BASH_REMATCH[2]}"
-    fi
-}
-
-# sentinels_agree RUN_ID: whether a majority of Sentinels reports the server with this run ID as the primary. If not,
-# it might be an isolated former primary with diverged data.
-sentinels_agree() {
-    local answer count=0
-    [ "$MODE" = sentinel ] || return 0
-    set_targets "$SENTINELS"
-    query_all SENTINEL MASTER "$PRIMARY_NAME"
-    for answer in "${REPLIES[@]}"; do
-        [ -n "$1" ] && read_sentinel_reply "$answer" && [ "$MONITORED_RUN_ID" = "$1" ] && ((count++))
-    done
-    [ $((count * 2)) -gt ${#TARGETS[@]} ]
-}
-
-# is_cluster_source NODES: like is_source for a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
-is_cluster_source() {
-    local line id primary slots='' replicas=''
-    read_myself "$1" || return
-    id=$NODE_ID primary=$NODE_PRIMARY
-    [ "$primary" != - ] || primary=$id
-    while read -r line; do
-        read_node "$line" || continue
-        if [ "$NODE_ID" = "$primary" ]; then
-            slots=${NODE_SLOTS[0]-}
-        elif [ "$NODE_PRIMARY" = "$primary" ] && node_may_be_promoted && [ "$NODE_LINK" = connected ]; then
-            replicas+=$NODE_ID$'\n'
-        fi
-    done <<<"$1"
-    [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]
-}
-
 has_receipt() { grep -qF "\"id\": \"$1\", \"name\": \"$2\", \"kind\"" "$TEMP/own"; }
 is_revoked() { grep -F "\"id\": \"$1\", \"name\": \"$2\", \"proved\"" "$TEMP/own" | grep -qF '"keys": null'; }
 

@@ -22,13 +22,13 @@ query_node() { query "127.0.0.1,$PORT" "$@"; }
 # memory_limit: prints the maxmemory of the open node. A restore concludes from it that the keys fit.
 memory_limit() { number_field maxmemory "$(query_node INFO memory)" || echo 0; }
 
-# shard_slots: prints the slots of the open node's shard, or "all" outside Cluster mode. It asks the shard's primary,
+# shard_slots [NODES]: prints the slots of the open node's shard, or "all" outside Cluster mode. It asks the shard's primary,
 # because a replica might not report migrating slots. It prints nothing while slots migrate (the snapshot could miss
 # their keys), or if the primary cannot reach most other primaries (a failover might have replaced it).
 shard_slots() {
     local nodes line primary slots='' primaries=0 healthy=0
     [ "$MODE" = cluster ] || { echo all && return; }
-    nodes=$(query_node CLUSTER NODES)
+    nodes=${1-$(query_node CLUSTER NODES)}
     read_myself "$nodes" || return
     primary=$NODE_PRIMARY
     if [ "$primary" != - ]; then
@@ -77,11 +77,11 @@ take() {
     require_idle "$kind"
     if [ "$kind" = timer ]; then
         [ "$(missed_restore)" != running ] || fail "the other hosts have not finished a restore; the next try is in 5 minutes"
-        require_caught_up
     fi
+    date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
+    require_caught_up "$kind"
     slots=$(shard_slots)
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
-    date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
     size=$(number_field used_memory "$(query_node INFO memory)")
     snapshot | pack "$TEMP/sum" | upload "$id/$name.rdb.gz" "$size"
     status=("${PIPESTATUS[@]}")

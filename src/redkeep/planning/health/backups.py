@@ -134,6 +134,8 @@ def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
 
 
 def overdue_writes(times: BackupTimes, now: float) -> str:
+    if times.writes_awaited_since and now - times.writes_awaited_since > _MAX_WRITES_AGE_S:
+        return tr("for at least one shard, no host that answers has backed up the new writes")
     if times.writes is None or now - times.writes <= _MAX_WRITES_AGE_S:
         return ""
     return tr("new writes have not been backed up for {duration}", duration=duration(now - times.writes))

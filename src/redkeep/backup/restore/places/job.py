@@ -34,6 +34,7 @@ from redkeep.backup.restore.guards import Examination
 from redkeep.backup.restore.places.guest import remove_guest
 from redkeep.backup.restore.request import Copied, RestorePlan, SavedFile
 from redkeep.backup.restore.steps import run_steps
+from redkeep.backup.snapshotsources import snapshot_sources
 from redkeep.errors import EngineError, LockedError, RedkeepError, RefusedError, UnreadableData, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.keys.direct import connect_described, primaries_described
@@ -56,7 +57,6 @@ from redkeep.run.jobs.worker import JobContext
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.state.unfinished import unfinished_file
 from redkeep.tasks import in_background
-from redkeep.wire import replies
 
 #: A question is given up after this time without a sign of an operator.
 _ANSWER_SECONDS = 120.0
@@ -355,17 +355,16 @@ class _Hosts:
         return await stored_backup(self._own.script, id_, [i for a in answers for i in a["installations"]])
 
     async def _snapshot_sources(self) -> list[str]:
-        """The same rule as ``_snapshot_sources`` in create.py: a replica that is in sync, or else the primary."""
         await self._target.refresh()
-        sources = {node.info["master_replid"]: node.name for node in self._target.nodes}
-        servers = self._request["servers"]
-        for name in sorted(servers["servers"].keys() - sources.values(), reverse=True):
-            with contextlib.suppress(WireError):
-                async with await connect_described(servers, name) as client:
-                    info = replies.info(await client.call("INFO", "replication"))
-                if info.get("master_link_status") == "up" and info["master_replid"] in sources:
-                    sources[info["master_replid"]] = name
-        return list(sources.values())
+        primaries, servers = [node.name for node in self._target.nodes], self._request["servers"]
+
+        async def replication_of(name: str) -> object:
+            async with await connect_described(servers, name) as client:
+                return await client.call("INFO", "replication")
+
+        return await snapshot_sources(
+            primaries, sorted(servers["servers"].keys() - primaries), replication_of
+        )
 
     async def save_to_file(self) -> SavedFile:
         return SavedFile.from_json(await self._ask({"save": True}, tr("where the current keys are saved")))

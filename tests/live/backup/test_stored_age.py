@@ -1,0 +1,93 @@
+"""The age of the backed-up writes is never younger than what the store has."""
+
+import os
+import shutil
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from tests.live.backup.test_backup import deployment_folder, run_backup_script
+from tests.live.everykind.engines import VALKEY, deployment, upload_writes
+from tests.live.servers import until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with deployment(VALKEY, tmp_path_factory.mktemp("age"), "sentinel") as site:
+        yield site
+
+
+def shown(site):
+    return site.run("status", "--json").json["backup"]["writes"]
+
+
+def pieces(site):
+    return set(site.run.folder.glob("store/*/chains/*/*/*.aof.gz.bin"))
+
+
+def end_of_store(site):
+    return max((int(path.name.split(".")[0].split("-")[2]) for path in pieces(site)), default=0)
+
+
+def store_until_now(site):
+    upload_writes(site)
+    now = time.time()
+    until(lambda: time.time() > now + 4)
+    until(lambda: run_backup_script(site, "writes") and end_of_store(site) >= now, seconds=120)
+
+
+@contextmanager
+def replicas_behind(site):
+    """Their links stay up, and they acknowledge. But a paused replica applies no writes."""
+    replicas = [site.admin(port) for port in site.servers[1:]]
+    for replica in replicas:
+        replica.client_pause(300_000, all=False)
+    try:
+        yield
+    finally:
+        for replica in replicas:
+            replica.client_unpause()
+
+
+def test_a_shard_without_an_uploading_server_is_unknown_and_a_new_server_uploads_at_once(site):
+    store_until_now(site)
+    assert shown(site) == end_of_store(site)
+    base = deployment_folder(site)
+    (chain,) = (path.parent for path in base.glob("backup/chain-*/id"))
+    shutil.rmtree(chain)  # as on a host that replaces the uploading one
+    for file in ("backup/settings", "unfinished.json"):
+        os.utime(base / file, (1e9, 1e9))
+    status = site.run("status", "--json").json
+    assert status["backup"]["writes"] is None
+    assert any("for at least one shard" in problem for problem in status["problems"])
+    before = pieces(site)
+    run_backup_script(site, "writes")
+    assert pieces(site) > before
+
+
+def test_a_replica_that_is_behind_claims_no_writes_that_it_lacks(site):
+    store_until_now(site)
+    with replicas_behind(site):
+        site.admin(site.port).set("late", 1)
+        written = time.time()
+        until(lambda: time.time() > written + 5)
+        run_backup_script(site, "writes")
+        assert site.admin(site.servers[1]).get("late") is None
+        assert end_of_store(site) < written
+        assert shown(site) < written
+        assert site.run("backup", "now", "--json").ok().json["keys"] == 1
+    store_until_now(site)
+    assert shown(site) > written
+
+
+def test_no_run_after_a_switchover_is_without_an_upload(site):
+    store_until_now(site)
+    site.run("switchover", "--to", f"local:{site.servers[1]}", "--yes").ok()
+    for _ in range(3):
+        before = pieces(site)
+        site.admin(site.servers[1]).incr("runs")
+        run_backup_script(site, "writes")
+        assert pieces(site) > before
