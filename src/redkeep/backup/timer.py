@@ -42,7 +42,7 @@ ConditionPathExists={script}
 
 [Service]
 Type=oneshot
-ExecStart={LAUNCHER} {script} {command}
+ExecStart={LAUNCHER} {script} {command}{" routine" if command == "writes" else ""}
 ExecStopPost={LAUNCHER} {script} ended {command} %n
 TimeoutStartSec={time_limit_s(memory_bytes)}
 SyslogIdentifier=backup

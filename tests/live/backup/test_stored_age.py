@@ -91,3 +91,24 @@ def test_no_run_after_a_switchover_is_without_an_upload(site):
         site.admin(site.servers[1]).incr("runs")
         run_backup_script(site, "writes")
         assert pieces(site) > before
+
+
+def test_a_routine_run_starts_rclone_once_and_a_later_one_replaces_a_lost_piece(tmp_path):
+    with deployment(VALKEY, tmp_path) as site:
+        site.admin(site.port).set("order", 1)
+        store_until_now(site)
+        folder, log = deployment_folder(site) / "backup", tmp_path / "starts"
+        with (folder / "settings").open("a") as settings:
+            settings.write(f'REAL=$RCLONE RCLONE=counted\ncounted() {{ echo >>{log}; "$REAL" "$@"; }}\n')
+        before = pieces(site)
+        site.admin(site.port).set("order", 2)
+        assert run_backup_script(site, "writes", "routine").returncode == 0
+        assert log.read_text() == "\n"
+
+        (lost,) = pieces(site) - before
+        lost.unlink()
+        compared = folder / f"chain-{site.port}/compared"
+        second, store = compared.read_text().split()
+        compared.write_text(f"{int(second) - 300} {store}\n")
+        run_backup_script(site, "writes", "routine")
+        assert [path.name.split("-")[:2] for path in pieces(site) - before] == [lost.name.split("-")[:2]]

@@ -155,3 +155,18 @@ def test_the_stored_writes_are_read_from_the_files_of_a_release(tmp_path):
     (tmp_path / "uploaded").write_text("base.rdb.gz;9\nchain.json;9\n0-5-100.aof.gz;9\n5-5-160.aof.gz;9\n")
     (tmp_path / "source").write_text(f"{A} 0-99,200\n")
     assert call("backup", "stored_until .", folder=tmp_path) == (0, "160 0-99,200\n")
+
+
+@pytest.mark.parametrize(
+    ("commands", "stamp"),
+    [
+        (resp(b"SET", b"key", b"\0\0"), "1700000009\n"),
+        (resp(b"FlushAll"), ""),
+        (b"\0\0" + resp(b"DEL", b"key"), ""),
+        (b"\0", ""),
+    ],
+    ids=["plain", "flush", "hole", "hole before a timestamp"],
+)
+def test_only_a_plain_piece_skips_the_searches_for_flushes_and_holes(commands, stamp, tmp_path):
+    size = (tmp_path / "1.aof").write_bytes(b"#TS:1700000001\r\n" + commands + b"#TS:1700000009\r\n")
+    assert call("backup", f"stamp_of_plain_piece . 0 {size}", folder=tmp_path) == (int(not stamp), stamp)

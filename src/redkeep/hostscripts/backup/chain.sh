@@ -17,20 +17,25 @@
 # Seconds until a write is certainly in the file: the server delays it by up to 2 seconds while the disk is busy.
 AOF_DELAY_S=3
 DAY=86400
+# Seconds after which a routine run compares its chain with the store again: every fifth run.
+COMPARE_EVERY_S=270
 
-# writes: uploads the new writes of this host's servers. The timer and restore/command.py run it. The file backup/writes
+# writes [routine]: uploads the new writes of this host's servers. The timer and choosing.py run it. The file backup/writes
 # records the time of the last run without a failure, and that of the oldest unverified write. Such a run might have
 # uploaded nothing: see storeduntil.sh.
 writes() {
-    local node failed=0 now
+    local node failed=0 now file second oldest=
     export SCHEDULED=writes
-    now=$(date +%s)
+    printf -v now '%(%s)T' -1
     [ "$WRITES" = yes ] || { rm -f "$BASE"/backup/{writes,problem-writes} && return; }
-    for node in "$BASE"/[0-9]*; do "$SELF" upload_writes "$node" || failed=1; done
-    ! rm "$BASE/backup/doubted" 2>/dev/null || look_after_doubt
+    for node in "$BASE"/[0-9]*; do (upload_writes "$node" "${1-}") || failed=1; done
+    if [ -e "$BASE/backup/doubted" ] && rm "$BASE/backup/doubted"; then look_after_doubt; fi
     [ $failed = 0 ] || return 1
-    echo "$now $(cat "$BASE"/backup/chain-*/unproved 2>/dev/null | sort -n | head -n 1)" >"$BASE/backup/writes"
-    rm -f "$BASE/backup/problem-writes"
+    for file in "$BASE"/backup/chain-*/unproved; do
+        if [ -e "$file" ] && read -r second <"$file" && [ "$second" -le "${oldest:-$second}" ]; then oldest=$second; fi
+    done
+    echo "$now $oldest" >"$BASE/backup/writes"
+    if [ -e "$BASE/backup/problem-writes" ]; then rm -f "$BASE/backup/problem-writes"; fi
 }
 
 # before_move: a chain ends when the hash slots of its shard change. This stores its writes up to now.
@@ -51,7 +56,7 @@ after_move() {
     done
 }
 
-# upload_writes NODE_FOLDER: uploads the new writes of a server, if that is its duty (source.sh).
+# upload_writes NODE_FOLDER routine|"": uploads the new writes of a server, if that is its duty (source.sh).
 # Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info primary nodes='' duty goal manifest base since ahead
@@ -61,7 +66,7 @@ upload_writes() {
     exec {lock}>"$folder/lock"
     flock -w 50 "$lock" || fail "an earlier upload of the writes of $HOST:$PORT is still running"
     name=$(chain_name "$folder" "$PORT")
-    now=$(date +%s)
+    printf -v now '%(%s)T' -1
     info=$(query_node INFO)
     primary=$(info_of_primary "$info")
     if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
@@ -92,7 +97,11 @@ upload_writes() {
             ;;
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
     esac
-    [ ! -e "$folder/id" ] || compare_with_store "$folder"
+    true >"$TEMP/leftovers"
+    if [ -e "$folder/id" ] && { [ "$2" != routine ] || ! was_compared "$folder" "$now"; }; then
+        compare_with_store "$folder"
+        echo "$now ${STORE-}" >"$folder/compared"
+    fi
     if [ -e "$folder/id" ]; then
         # If the base, the server process and the slots are still the same, continue the current chain.
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
@@ -133,6 +142,14 @@ leave_chain() {
 
 # forget_chain FOLDER: the store lacks the chain, or its times are wrong.
 forget_chain() { rm -f "$1"/{id,uploaded,earlier}; }
+
+# was_compared FOLDER NOW: whether the chain was compared with this store a short time ago, and nothing has failed since.
+was_compared() {
+    local second store
+    [ -e "$1/compared" ] && [ ! -e "$BASE/backup/problem-writes" ] && [ ! "$BASE/backup/lost" -nt "$1/compared" ] &&
+        read -r second store <"$1/compared" && [ "$store" = "${STORE-}" ] && is_number "$second" &&
+        ((second <= $2 && $2 - second < COMPARE_EVERY_S))
+}
 
 # compare_with_store FOLDER: checks that the store has what was uploaded. If it lacks the base, as a new store does, the
 # chain is given up. If it lacks a piece, the next upload begins there. Writes the other pieces to $TEMP/leftovers.
@@ -189,11 +206,11 @@ begin_chain() {
 
 # upload_commands FOLDER UNTIL: uploads the commands appended since the last call.
 upload_commands() {
-    local folder=$1 until=$2 file start total chain piece hole
+    local folder=$1 until=$2 file start total chain piece hole='' stamp
     if [ -e "$folder/hole" ] && [ "$(<"$folder/hole")" = "$(<"$folder/sent")" ]; then return; fi
-    start=$(<"$folder/sent") total=$(command_bytes "$folder")
+    start=$(<"$folder/sent") total=$(command_bytes "$folder") || exit
     [ "$total" -ge "$start" ] || { rm "$folder/id" && fail "the append-only file of $HOST:$PORT became shorter; the next upload starts with a new base"; }
-    hole=$(offset_of_hole "$folder" "$start" "$total")
+    if ! stamp=$(stamp_of_plain_piece "$folder" "$start" "$total"); then hole=$(offset_of_hole "$folder" "$start" "$total"); fi
     if [ -n "$hole" ]; then
         total=$hole until=$(last_whole_second "$folder" "$hole")
         echo "$hole" >"$folder/hole"
@@ -208,8 +225,9 @@ upload_commands() {
     # On a full disk, a piece that is missing from this list must not count as sent: it would be deleted.
     echo "$piece;$(uploaded_bytes)" >>"$folder/uploaded" && echo "$total" >"$folder/sent.new" && mv "$folder/sent.new" "$folder/sent"
     if [ -z "$BEHIND" ] && [ -e "$folder/behind" ]; then rm "$folder/behind"; fi
-    note_flushes "$folder" "$start" "$total"
-    grep -svxF "$piece" "$TEMP/leftovers" | head -n 20 | while IFS= read -r file; do discard "$chain/$file" </dev/null; done
+    if [ -n "$stamp" ]; then echo "$stamp" >"$folder/stamp"; else note_flushes "$folder" "$start" "$total"; fi
+    if [ ! -s "$TEMP/leftovers" ]; then return 0; fi
+    grep -vxF "$piece" "$TEMP/leftovers" | head -n 20 | while IFS= read -r file; do discard "$chain/$file" </dev/null; done
     return 0
 }
 

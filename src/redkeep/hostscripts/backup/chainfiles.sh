@@ -6,7 +6,7 @@ make_chain_folder() {
     local link=$BASE/backup/chain-$PORT folder disk
     if ! is_on_data_disk "$1"; then
         [ ! -L "$link" ] || rm "$link"
-        mkdir -p "$link"
+        [ -d "$link" ] || mkdir -p "$link"
         return
     fi
     ! disk_is_missing "$1" || fail "the data disk of $HOST:$PORT is not mounted at $disk"
@@ -20,19 +20,26 @@ make_chain_folder() {
 ended_folder() { readlink -m "$BASE/backup/chain-$1/../ended-$1"; }
 
 # note_slots FOLDER SLOTS: the time of the file "slots" is the time since which the shard has these slots.
-note_slots() { [ -z "$2" ] || [ "$2" = "$(cat "$1/slots" 2>/dev/null)" ] || echo "$2" >"$1/slots"; }
+note_slots() {
+    if [ -n "$2" ] && { [ ! -e "$1/slots" ] || [ "$2" != "$(<"$1/slots")" ]; }; then echo "$2" >"$1/slots"; fi
+}
 
 # chain_name FOLDER PORT: prints the NAME of the chain in FOLDER. Chains from before an upgrade have no such file.
-chain_name() { cat "$1/name" 2>/dev/null || echo "$HOST-$2"; }
+chain_name() { if [ -e "$1/name" ]; then printf '%s\n' "$(<"$1/name")"; else echo "$HOST-$2"; fi; }
 
 # manifest_files TYPE: reads an AOF manifest from standard input, and prints the names of its files of one type. Type b
 # is the base, and type i is a file with commands.
-manifest_files() { sed -n "s/^file \([A-Za-z0-9._-]*\) seq [0-9]* type $1.*/\1/p"; }
+manifest_files() {
+    local line pattern="^file ([A-Za-z0-9._-]*) seq [0-9]* type $1"
+    while IFS= read -r line || [ -n "$line" ]; do
+        if [[ $line =~ $pattern ]]; then echo "${BASH_REMATCH[1]}"; fi
+    done
+}
 
 # link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
 link_files() {
     local data=$1 folder=$2 manifest=$3 file
-    for file in $(manifest_files b <<<"$manifest") $(manifest_files i <<<"$manifest"); do
+    for file in $(manifest_files '[bi]' <<<"$manifest"); do
         [ "$data/$file" -ef "$folder/$file" ] || ln -f "$data/$file" "$folder/$file" || {
             # A rewrite deletes old files only after it has replaced the manifest.
             [ "$(<"$data/appendonly.aof.manifest")" != "$manifest" ] ||
@@ -51,24 +58,38 @@ base_time() {
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
 }
 
+# command_files FOLDER: prints the names of the files with commands, in their order. Most chains have one.
 # shellcheck disable=SC2010 # only ls sorts by number; manifest_files has checked the names
-command_files() { ls -v "$1" | grep '\.aof$'; }
+command_files() {
+    local files=("$1"/*.aof)
+    if [ ${#files[@]} -gt 1 ]; then
+        ls -v "$1" | grep '\.aof$'
+    elif [ -e "${files[0]}" ]; then
+        echo "${files[0]##*/}"
+    fi
+}
 
 # The sequence number of the first incremental AOF name on standard input.
 aof_number() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 
 # command_bytes FOLDER: prints the size of the chain's commands.
 command_bytes() {
-    local file total=0
-    for file in $(command_files "$1"); do total=$((total + $(stat -c %s "$1/$file"))); done
+    local file size total=0
+    for file in "$1"/*.aof; do
+        if [ ! -e "$file" ]; then continue; fi
+        size=$(stat -c %s "$file") || return
+        total=$((total + size))
+    done
     echo $total
 }
 
 # commands_between FOLDER START END: prints these bytes of the chain's commands. Only its last file grows.
 commands_between() {
-    local file position=$2 begin=0 end
-    for file in $(command_files "$1"); do
-        end=$((begin + $(stat -c %s "$1/$file")))
+    local file position=$2 begin=0 end files
+    files=$(command_files "$1") || return
+    for file in $files; do
+        end=$3
+        if [[ $files != *"$file" ]]; then end=$((begin + $(stat -c %s "$1/$file"))); fi
         [ "$end" -le "$3" ] || end=$3
         if [ "$position" -lt "$end" ]; then
             dd if="$1/$file" iflag=skip_bytes,count_bytes bs=1M skip=$((position - begin)) count=$((end - position)) status=none || return

@@ -17,6 +17,21 @@ ended() {
     ! has_timed_out "$2" || record_failure "a run did not end within its time limit, and was stopped"
 }
 
+# obscured_key COMMAND: prints BACKUP_KEY in the form that rclone wants. A start of rclone is the largest part of a timer's
+# processor time, so the timers keep the result in backup/obscured, after the key that it belongs to.
+obscured_key() {
+    local file=$BASE/backup/obscured key obscured
+    if [ -e "$file" ] && { IFS= read -r key && read -r obscured; } <"$file" && [ "$key" = "$BACKUP_KEY" ]; then
+        echo "$obscured"
+        return
+    fi
+    obscured=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -) || return
+    if [ "$1" = due ] || [ "$1" = writes ]; then
+        if printf '%s\n' "$BACKUP_KEY" "$obscured" >"$file.$$"; then mv "$file.$$" "$file"; else rm -f "$file.$$"; fi
+    fi 2>/dev/null
+    echo "$obscured"
+}
+
 # How often rclone tries a request. Each retry waits longer: 2 tries take seconds, 10 take minutes.
 TRIES=5
 # store ARGUMENTS: runs rclone, which reads and writes the store. Its errors go to $TEMP/store.log. STORE_LIMITS (store.py)
@@ -71,7 +86,7 @@ as_service() {
 
 # tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
 tee_sha256() {
-    mkfifo "$1.pipe"
+    [ -p "$1.pipe" ] || mkfifo "$1.pipe"
     sha256sum <"$1.pipe" >"$1" &
     "$TEE" "$1.pipe"
     local status=$?

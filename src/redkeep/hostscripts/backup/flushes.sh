@@ -24,6 +24,16 @@ flushes_between() {
     commands_between "$1" $(($2 > 24 ? $2 - 24 : 0)) "$3" | find_flushes "$(cat "$1/stamp" 2>/dev/null || echo 0)"
 }
 
+# stamp_of_plain_piece FOLDER START END: prints the last second of a small piece in which nothing looks like a flush or a
+# hole, and fails for any other piece. That is the usual case, and it saves the many processes of both exact searches.
+stamp_of_plain_piece() {
+    local found
+    if [ "$2" = "$3" ] || [ $(($3 - $2)) -gt $((1 << 20)) ]; then return 1; fi
+    found=$(commands_between "$1" $(($2 > 24 ? $2 - 24 : 0)) "$3" |
+        grep -aoP '\x00\K[*#]|^(?i:flush)|^#TS:\K[1-9]\d{9}(?=\r$)' 2>/dev/null) || return
+    [[ $found != *[fF*#]* ]] && echo "${found: -10}"
+}
+
 # note_flushes FOLDER START END: records the flushes of an uploaded piece, on this host and in the store.
 note_flushes() {
     local file

@@ -2,7 +2,7 @@
 # Takes, verifies and deletes backups on one host. hosts.py installs this script as bin/backup.
 #
 # backup due                          for the timer: takes and verifies the backups that are due, and deletes old ones
-# backup writes                       for the timer: uploads the writes made since its last run (chain.sh)
+# backup writes [routine]             uploads the writes made since its last run (chain.sh). The timer adds "routine".
 # backup ended due|writes UNIT        for the timer's unit, after a run: records a run that hit its time limit
 # backup before_move | after_move     ends the chains just before hash slots move, and notes when they have moved
 # backup take ID NODE_FOLDER KIND     streams a server's snapshot into the store. KIND is timer (scheduled),
@@ -78,7 +78,7 @@ BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 # shellcheck source=/dev/null
 [ ! -e "$BASE/backup/credentials" ] || . "$BASE/backup/${CREDENTIALS:-credentials}"
 [ "${1-}" != flushes ] || RCLONE_CONFIG_BACKUP_PASSWORD=unused
-: "${RCLONE_CONFIG_BACKUP_PASSWORD:=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -)}"
+if [ -z "${RCLONE_CONFIG_BACKUP_PASSWORD-}" ]; then RCLONE_CONFIG_BACKUP_PASSWORD=$(obscured_key "${1-}"); fi
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
 case ${1-} in
@@ -106,7 +106,7 @@ case ${1-} in
     take | prove | list | look | fetch | summaries | chains | announce | note_restore) require_directory ;;
 esac
 case ${1-} in
-    due | is_source | take | prove | prune | list | fetch | writes | upload_writes | prove_chain | chains | appended) "$@" ;;
+    due | take | prove | prune | list | fetch | writes | prove_chain | chains | appended) "$@" ;;
     announce | owners | before_move | after_move | summaries | note_restore | refill | look | flushes) "$@" ;;
     *) fail "usage: backup due|take|prove|list|fetch" ;;
 esac

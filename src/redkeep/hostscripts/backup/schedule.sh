@@ -46,14 +46,14 @@ due() {
     now=$(date +%s)
     id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
     touch -d "@$((now - now % EVERY))" "$TEMP/period"
-    "$SELF" look 2>/dev/null
+    (look) 2>/dev/null
     for node in "$BASE"/[0-9]*; do
         port=${node##*/}
-        "$SELF" prove_chain "$port" || failed=1
+        if [ -e "$BASE/backup/chain-$port/../ended-$port/id" ] && ! "$SELF" prove_chain "$port"; then failed=1; fi
         last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
         [ "$last" != "$id" ] || continue
         result="left $id"
-        "$SELF" is_source "$node"
+        (is_source "$node")
         status=$?
         [ "$last" != "$result" ] || [ $status = 0 ] || continue
         any_due=1

@@ -42,8 +42,9 @@ stopped_appending() {
 # LAST. It runs on every server, because one that uploads nothing now can begin a chain with these files later.
 note_restart() {
     local data=$1 folder=$2 info=$3 now=$4 run_id previous='' known=0 start uptime asked file last
-    asked=$(date +%s)
-    run_id=$(field run_id "$info")
+    printf -v asked '%(%s)T' -1
+    read_field run_id "$info"
+    run_id=$VALUE
     [ -e "$data/appendonlydir/appendonly.aof.manifest" ] && read_number uptime_in_seconds "$info" || return 0
     uptime=$VALUE start=$((now - VALUE - 1)) # not after the true start
     [ ! -e "$folder/appending" ] || read -r previous known <"$folder/appending"
