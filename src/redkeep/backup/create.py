@@ -26,7 +26,7 @@ from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, warn_of_unreadable
 from redkeep.backup.snapshotsources import snapshot_sources
-from redkeep.errors import RedkeepError, RefusedError, UsageError
+from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -144,10 +144,12 @@ async def take_snapshots(
 
 
 async def _take_snapshot(script: Script, node: str, folder: str, id_: str, kind: str, emit: Emit) -> str:
-    (stored,) = await script.json("take", id_, folder, kind)
+    (stored,) = await script.json("take", id_, folder, kind, node=node)
     emit(Note(tr("{node}: {size} stored", node=node, size=human(stored["bytes"]))))
     try:
         await _verify_snapshot(script, id_, stored["name"], emit, load=kind != "restore")
+    except LockedError:
+        raise
     except RedkeepError as error:
         emit(Note(tr("warning  not verified: {reason}", reason=error.what)))
     return str(stored["installation"])
@@ -184,7 +186,8 @@ async def verify(
             try:
                 await _verify_snapshot(script_on(deployment, host), chosen.id, snapshot.name, emit)
             except RedkeepError as error:
-                if is_newest:  # status must not go on calling the newest backup verified
+                # status must not go on calling the newest backup verified
+                if is_newest and not isinstance(error, LockedError):
                     with contextlib.suppress(RedkeepError):
                         await record_problem(deployment, host, error.what)
                 if "damaged in the store" in error.what:
@@ -231,7 +234,7 @@ async def claim(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Owne
             deployment=spec.name,
         )
         await confirm(approve, question(text, detail), next=Run("backup list"))
-        async with deployment.locked("backup"):
+        async with deployment.locked("backup claim"):
             owner = await read_owner(deployment)
             assert owner is not None  # install_script has written it
             return await record_owner(deployment, state, owner, "claimed")
@@ -305,14 +308,16 @@ async def read_backups(deployment: Session, state: State) -> list[Backup]:
 
 
 async def _verify_snapshot(script: Script, id_: str, name: str, emit: Emit, *, load: bool = True) -> None:
-    (proof,) = await script.json("prove", id_, name, *["only-check"] * (not load))
+    sender = re.sub(r"^[0-9a-f]{8}\.", "", name)
+    node = ":".join(sender.rsplit("-", 1))
+    (proof,) = await script.json("prove", id_, name, *["only-check"] * (not load), node=node)
     if proof["by"] == "load":
         text = tr("{node}: loaded into a temporary server, {keys:,} keys")
     elif load:
         text = tr("{node}: read by the engine's checker, {keys:,} keys; no memory to load them too")
     else:
         text = tr("{node}: read by the engine's checker, {keys:,} keys")
-    emit(Note(text.format(node=re.sub(r"^[0-9a-f]{8}\.", "", name), keys=proof["keys"])))
+    emit(Note(text.format(node=sender, keys=proof["keys"])))
 
 
 def host_for(state: State, snapshot: ShardSnapshot) -> str:

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
+import math
 import re
 import shlex
+import time
+from dataclasses import replace
+from pathlib import PurePosixPath
 from typing import Any
 
 from redkeep.backup.backups import Chain, complete_backups, unreadable_backups
@@ -13,14 +18,23 @@ from redkeep.backup.chains import parse_chains
 from redkeep.backup.owners import Catalog, Owner, parse_owners
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import listed
+from redkeep.model.runningbackup import RunningBackup
+from redkeep.model.transfer import RateMeter
 from redkeep.model.values import Value
-from redkeep.run.waiting import wait_for
+from redkeep.run.waiting import Pending, wait_for
+from redkeep.state.lock import gave_way_error
 from redkeep.tasks import raise_first_error
+
+#: Seconds between two looks at a running snapshot. Each starts a shell on the host.
+_PROGRESS_S = 3.0
+#: The exit status of ``give_way`` in running.sh.
+_GAVE_WAY = 5
 
 
 class Script(Value):
@@ -31,17 +45,27 @@ class Script(Value):
     #: the time limit of one call, by default enough for a large snapshot
     timeout_s: float = 12 * 3600.0
 
-    async def run(self, *words: str) -> str:
-        """Returns the output. Raises ``RedkeepError`` with the script's error message."""
-        results = []
+    async def run(self, *words: str, node: str = "") -> str:
+        """Returns the output. Raises ``RedkeepError`` with the script's error message.
 
-        async def has_ended() -> bool:
-            command = shlex.join([*self.command, *words])
-            results.append(await self.host.run(command, timeout=self.timeout_s, check=False))
-            return True
+        Reports the progress of the snapshot of ``node``.
+        """
+        command, meter = shlex.join([*self.command, *words]), RateMeter()
+        call = asyncio.create_task(self.host.run(command, timeout=self.timeout_s, check=False))
 
-        await wait_for(tr("the backup script on {host}", host=self.host.name), has_ended, stalled_after=0)
-        (result,) = results
+        async def has_ended() -> bool | Pending:
+            await asyncio.wait([call], timeout=_PROGRESS_S if node else None)
+            return call.done() or await self._progress(node, meter)
+
+        what = tr("the backup") if node else tr("the backup script on {host}", host=self.host.name)
+        try:
+            await wait_for(what, has_ended, stalled_after=math.inf)  # rclone gives up a transfer that stalls
+        finally:
+            call.cancel()
+            await asyncio.gather(call, return_exceptions=True)
+        result = call.result()
+        if node and result.status == _GAVE_WAY:
+            raise gave_way_error(self.host.name)
         if not result.ok:
             lines = result.stderr.strip().splitlines()
             what = (
@@ -59,9 +83,21 @@ class Script(Value):
             raise RedkeepError(what, where=tr("host {host}", host=self.host.name), next=hint)
         return result.stdout
 
-    async def json(self, *words: str) -> list[dict[str, Any]]:
+    async def json(self, *words: str, node: str = "") -> list[dict[str, Any]]:
         """Like ``run``, for commands that print one JSON document per line."""
-        return [json.loads(line) for line in (await self.run(*words)).splitlines()]
+        return [json.loads(line) for line in (await self.run(*words, node=node)).splitlines()]
+
+    async def _progress(self, node: str, meter: RateMeter) -> Pending:
+        folder = PurePosixPath(self.command[-1]).parents[1] / "backup"
+        with contextlib.suppress(RedkeepError):  # the backup goes on without its figures
+            result = await self.host.run(invocation("backup/progress", FOLDER=str(folder)))
+            for line in result.stdout.splitlines():
+                if (running := RunningBackup.read(line.partition(" ")[2])) and running.node == node:
+                    transfer = running.transfer and meter.read(running.transfer, time.monotonic())
+                    return Pending(
+                        replace(running, transfer=transfer).text, (transfer.done,) if transfer else ()
+                    )
+        return Pending()
 
 
 async def read_catalog(script: Script, me: Owner, *, needs_chains: bool = False) -> Catalog:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 #: Maximum number of node names in one line.
 _MAX_NAMES = 4
-#: Seconds between two lines of progress in a pipe.
+#: Seconds between two lines of progress in a pipe. A long wait has fewer lines.
 PROGRESS_SECONDS = 10.0
 
 
@@ -118,7 +118,9 @@ class PlainView:
         """Shows that the command is alive, until it is cancelled. A command that ``idles`` is silent on purpose."""
         while True:
             await asyncio.sleep(PROGRESS_SECONDS / 20)
-            if self._held is None and time.monotonic() - self._reported_at >= PROGRESS_SECONDS:
+            is_long = any(wait.seconds > 3 * PROGRESS_SECONDS for wait in self._waits.values())
+            pause = PROGRESS_SECONDS * (2.5 if is_long else 1)
+            if self._held is None and time.monotonic() - self._reported_at >= pause:
                 self._report(idles=idles)
 
     def _report(self, *, idles: bool) -> None:

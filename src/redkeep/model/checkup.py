@@ -24,6 +24,7 @@ from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.process import Disk, ProcessFacts
 from redkeep.model.remedy import Remedy
+from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.serverlog import LogEvent
 from redkeep.model.topology import Address, ClusterView, HostFacts, NodeView, Role, SentinelEntry, Unreachable
 from redkeep.model.updates import Updates
@@ -267,6 +268,8 @@ class BackupTimes(Value):
     is_known: bool = True
     #: if the hosts that answer have stored no writes of some shard: the time since which they should have
     writes_awaited_since: int | None = None
+    #: manual and scheduled snapshots that are under way
+    running: tuple[RunningBackup, ...] = ()
 
     @property
     def stores_writes(self) -> bool:

@@ -17,6 +17,7 @@ from redkeep.hostscripts import invocation
 from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.files import RemoteFile
+from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.planning.derive import State
 from redkeep.planning.health.clocks import MAX_CLOCK_ERROR_S, wrong_by
@@ -44,7 +45,7 @@ async def recorded_on(host: Host, base: str) -> dict[str, str]:
 
 
 async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
-    """Returns the times and the first problem that the hosts recorded, or ``None`` without a schedule or a problem.
+    """Returns the times and the first problem that the hosts recorded, or ``None`` without backups.
 
     The times of a host whose clock is wrong are converted to this computer's clock.
     """
@@ -90,8 +91,15 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     }
     problems = [f"{host}: " + recognized(problem) for host, problem in recorded.items()]
     ahead = _WRONG_TIMESTAMPS.match(next(iter(recorded.values()), ""))
+    lines = (
+        text
+        for _, record in sorted(states.items())
+        for key, text in record.items()
+        if key.startswith("running-")
+    )
+    running = tuple(filter(None, map(RunningBackup.read, lines)))
     if settings.every is None:
-        return BackupTimes(0, problem=problems[0]) if problems else None
+        return BackupTimes(0, problem=problems[0] if problems else "", running=running)
     # The file "writes" has the time of the last run without a failure, and perhaps that of the oldest unverified write.
     runs = times_in("writes")
     uploaders = [host for host, record in states.items() if record.get("stores-writes") == "yes"]
@@ -114,6 +122,7 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     ]
     return BackupTimes(
         snapshot=snapshot,
+        running=running,
         looked=looked or None,
         lost=lost if 0 <= time.time() + MAX_CLOCK_ERROR_S - lost < _LOSS_COUNTS_S else None,
         missing_programs={host: record["missing"] for host, record in states.items() if "missing" in record},

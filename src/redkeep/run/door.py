@@ -126,7 +126,7 @@ async def begin_change(
     """
     guards, unfinished, spec = GUARDS[command], deployment.unfinished, deployment.spec
     state = state or await current_state(deployment)
-    require_unlocked(state.observed)
+    require_unlocked(state.observed, for_restore=command in ("restore", "restore --out"))
     file_was_applied = not deployment.edit.waits
     observed_migration = await migration_facts(deployment, state) if guards.waits_for else None
 

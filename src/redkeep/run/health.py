@@ -26,6 +26,7 @@ from redkeep.model.health import (
     Health,
 )
 from redkeep.model.partner import Partner
+from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.topology import Observed
 from redkeep.model.transfer import RateMeter, Transfer
 from redkeep.model.values import Value
@@ -96,6 +97,7 @@ class Assessment(Value):
     postponing: Postponing
     #: the replicas that are too far behind
     lagging: frozenset[str] = frozenset()
+    running_backups: tuple[RunningBackup, ...] = ()
 
 
 async def assess(
@@ -144,6 +146,9 @@ async def assess(
         conditions += open_port_conditions(state.desired, state.observed)
     if not (migration and migration.reshaped):
         conditions += await recovery_conditions(fleet, state.desired, state.observed)
+    running_backups = backup.running if backup else ()
+    if backup and spec.backup and not (spec.backup.every or backup.problem):
+        backup = None
     if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
         problem = backup_setup_problem(state.desired, state.observed)
         conditions.append(
@@ -180,7 +185,7 @@ async def assess(
         may_apply=not older_file_risk(*edited),
         hosts_edited=not door.absent and _hosts_edited(*edited),
     )
-    return Assessment(health, backup, migration, door, frozenset(lagging))
+    return Assessment(health, backup, migration, door, frozenset(lagging), running_backups)
 
 
 async def _sides(fleet: Fleet, state: State, conditions: list[Condition]) -> list[list[str]]:

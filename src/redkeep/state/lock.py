@@ -2,6 +2,7 @@
 
 The lock is released when its shell session ends, so a killed command never leaves a lock behind. The command that
 holds the lock sends heartbeats. If the network fails, the hosts release the lock after 30 seconds.
+Only a restore takes the lock from its holder, and only from a backup.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import getpass
+import math
 import os
 import shlex
 import socket
@@ -21,7 +23,8 @@ from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
-from redkeep.model.lockholder import operator_line
+from redkeep.model.advice import Run
+from redkeep.model.lockholder import LockHolder, operator_line
 from redkeep.model.topology import Observed
 from redkeep.tasks import raise_first_error
 
@@ -41,6 +44,7 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
     sessions: dict[str, RunningCommand] = {}
     _HELD.set((holder, sessions))
     heartbeat: asyncio.Task[None] | None = None
+    listeners: list[asyncio.Task[bool]] = []
     try:
         for group in (hosts[:1], hosts[1:]):
             results = await asyncio.gather(
@@ -53,8 +57,15 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
             }
             raise_first_error(results)
         heartbeat = asyncio.create_task(_heartbeat(sessions.values(), asyncio.current_task()))
+        if purpose == "backup":
+            listeners = [
+                asyncio.create_task(_gives_way(s, asyncio.current_task())) for s in sessions.values()
+            ]
         yield
     except asyncio.CancelledError:
+        for name, listener in zip(sessions, listeners, strict=False):
+            if listener.done() and not listener.cancelled() and listener.result():
+                raise gave_way_error(name) from None
         if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
             raise
         raise LockedError(
@@ -63,8 +74,8 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
             next=tr("run the same command again; another operator might have started a command meanwhile"),
         ) from None
     finally:
-        if heartbeat is not None:
-            heartbeat.cancel()
+        for task in filter(None, [heartbeat, *listeners]):
+            task.cancel()
         await asyncio.gather(*(s.close() for s in sessions.values()), return_exceptions=True)
 
 
@@ -83,14 +94,22 @@ def lock_holder(observed: Observed) -> tuple[str, str]:
     return next(holders, ("", ""))
 
 
-def require_unlocked(observed: Observed) -> None:
-    """Raises ``LockedError`` if a host is locked.
+def require_unlocked(observed: Observed, *, for_restore: bool = False) -> None:
+    """Raises ``LockedError`` if a host is locked, unless the holder is going to give way.
 
     Call this before asking the user anything, because another operator's running change looks like an interrupted one.
     """
     host, holder = lock_holder(observed)
-    if holder:
+    if holder and not (for_restore and LockHolder.read(holder).kind == "backup"):
         raise _locked_error(host, holder)
+
+
+def gave_way_error(host: str) -> LockedError:
+    return LockedError(
+        tr("the backup was stopped, because a restore has begun"),
+        where=tr("host {host}", host=host),
+        next=tr("when the restore has ended: {command}", command=Run("backup now").conditional),
+    )
 
 
 def _locked_error(host: str, holder: str) -> LockedError:
@@ -109,7 +128,13 @@ def user_name() -> str:
 
 
 async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
-    script = invocation("lock", FOLDER=base, LOCK=f"{base}/{OPERATOR_LOCK}", HOLDER=holder)
+    script = invocation(
+        "lock",
+        FOLDER=base,
+        LOCK=f"{base}/{OPERATOR_LOCK}",
+        HOLDER=holder,
+        STOPS_BACKUPS=LockHolder.read(holder).kind == "restore",
+    )
     session = await host.start(f"bash -c {shlex.quote(script)}")
     line = (await session.line(timeout=20.0)).strip()
     if line == "locked":
@@ -122,6 +147,15 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
         where=f"{host.name}: {base}/{OPERATOR_LOCK}",
         next=tr("check on that host that the disk is not full or read-only: df -h; dmesg | tail"),
     )
+
+
+async def _gives_way(session: RunningCommand, worker: asyncio.Task[None] | None) -> bool:
+    """Waits for the end of the session. Cancels ``worker`` if a restore has taken the lock."""
+    if await session.line(timeout=math.inf) != "gave way":
+        return False
+    if worker is not None and not worker.cancelling():
+        worker.cancel()
+    return True
 
 
 async def _heartbeat(sessions: Collection[RunningCommand], worker: asyncio.Task[None] | None) -> None:

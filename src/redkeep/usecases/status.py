@@ -15,7 +15,9 @@ from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.health import Health, HealthState
 from redkeep.model.kept import KeptCopy, possible_losses
+from redkeep.model.lockholder import LockHolder
 from redkeep.model.partner import Partner
+from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.updates import Updates
 from redkeep.model.values import Value
@@ -120,6 +122,7 @@ class Status(Value):
     next: str | None = None
     #: fixes, restarts and reboots that are due; they do not change ``state``
     updates: Updates | None = None
+    running_backups: tuple[RunningBackup, ...] = ()
 
 
 async def status(
@@ -175,6 +178,10 @@ async def status(
         advice = (
             [tr("another command is changing the deployment now: {holder}", holder=holder)] if holder else []
         )
+        if LockHolder.read(holder).kind == "backup":
+            advice = (
+                [] if assessment.running_backups else [tr("a backup is running: {holder}", holder=holder)]
+            )
         advice += rotation_lines(deployment.secrets_file)
         migration = assessment.migration
         advice += filter(None, [edit_line, undone_promotion_note(desired, observed)])
@@ -215,6 +222,7 @@ async def status(
             proxy_statuses(deployment, state),
             health.next,
             known_updates(deployment, state, software),
+            assessment.running_backups,
         )
 
 

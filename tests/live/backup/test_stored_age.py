@@ -52,6 +52,14 @@ def replicas_behind(site):
             replica.client_unpause()
 
 
+def wrap_rclone(site, line):
+    """Runs a line of shell before each start of rclone. Commands would restore the settings, but not this file."""
+    wrapper = site.run.folder / "rclone"
+    wrapper.write_text(f'#!/bin/bash\n{line}\nexec "$REAL" "$@"\n')
+    wrapper.chmod(0o755)
+    (deployment_folder(site) / "backup/credentials").write_text(f"export REAL=$RCLONE\nRCLONE={wrapper}\n")
+
+
 def test_a_shard_without_an_uploading_server_is_unknown_and_a_new_server_uploads_at_once(site):
     store_until_now(site)
     assert shown(site) == end_of_store(site)
@@ -98,8 +106,7 @@ def test_a_routine_run_starts_rclone_once_and_a_later_one_replaces_a_lost_piece(
         site.admin(site.port).set("order", 1)
         store_until_now(site)
         folder, log = deployment_folder(site) / "backup", tmp_path / "starts"
-        with (folder / "settings").open("a") as settings:
-            settings.write(f'REAL=$RCLONE RCLONE=counted\ncounted() {{ echo >>{log}; "$REAL" "$@"; }}\n')
+        wrap_rclone(site, f"echo >>{log}")
         before = pieces(site)
         site.admin(site.port).set("order", 2)
         assert run_backup_script(site, "writes", "routine").returncode == 0

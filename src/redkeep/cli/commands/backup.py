@@ -37,7 +37,7 @@ def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     Example: redkeep backup now
 
     A replica of each shard sends the snapshot. If no replica is healthy, the primary sends it.
-    The snapshot is not written to the hosts' disks, so this also works if they are full.
+    This also works if the hosts' disks are full. A restore stops a running backup.
     """
     spec = load_spec(file)
     from redkeep.backup.create import take

@@ -111,6 +111,8 @@ def _text(result: Status, shown: Sequence[NodeStatus] = ()) -> str:
         parts.append(table([[tr("proxy on"), tr("address"), tr("state")], *rows]))
     if result.backup:
         parts.append(_backup_line(result.backup))
+    if result.running_backups:
+        parts.append(tr("A backup is running:\n") + bullets(each.text for each in result.running_backups))
     if result.problems:
         parts.append(tr("Problems:\n") + _problems(result))
     if result.suggestions:

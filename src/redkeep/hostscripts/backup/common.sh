@@ -36,8 +36,14 @@ obscured_key() {
 TRIES=5
 # store ARGUMENTS: runs rclone, which reads and writes the store. Its errors go to $TEMP/store.log. STORE_LIMITS (store.py)
 # comes last, so that it overrides the arguments.
+# With STAGE and STAGE_BYTES, this call is the progress of the running work.
 # shellcheck disable=SC2086
-store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" ${STORE_LIMITS-} 2>"$TEMP/store.log"; }
+store() {
+    (
+        if [ -n "${STAGE-}" ]; then note_progress "$STAGE" "$STAGE_BYTES" $BASHPID; fi
+        exec "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" ${STORE_LIMITS-}
+    ) 2>"$TEMP/store.log"
+}
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() {
     sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log" |

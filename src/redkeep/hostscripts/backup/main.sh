@@ -43,6 +43,7 @@ umask 077
 #include lib/timedout.sh
 
 #include backup/common.sh
+#include backup/running.sh
 #include backup/missed.sh
 #include backup/owner.sh
 #include backup/snapshot.sh
@@ -94,8 +95,8 @@ esac
 TMPDIR=$(folder_with_room)
 export TMPDIR
 TEMP=$(mktemp -d) || exit
-SERVER_PID=
-trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP"' EXIT
+SERVER_PID='' WORK='' STAGE='' UNFINISHED=''
+trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP" "$BASE/backup/running-$$"' EXIT
 trap 'exit 130' HUP INT TERM
 
 case ${1-} in # a copy of a host stores nothing (gate/address.sh)

@@ -11,10 +11,13 @@ fetch() { store cat "backup:$1/$2.rdb.gz"; }
 # An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure might be caused by this
 # host or the network.
 prove() {
-    local id=$1 name=$2 line pipe_fd unread checked expected reader checker SERVER CLI KEYS='' EXPIRED='' LOAD_ERROR=''
+    local id=$1 name=$2 line pipe_fd unread checked expected reader checker bytes SERVER CLI KEYS='' EXPIRED='' LOAD_ERROR=''
+    begin_work "$name"
+    note_progress verification 0 -
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
     [ -z "$(newer_format "$TEMP/receipt")" ] || record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"
     expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
+    bytes=$(sed -n 's/.*"bytes": *\([0-9]*\).*/\1/p' "$TEMP/receipt")
     # shellcheck source=/dev/null
     for line in "$BASE"/[0-9]*/conf/gate.env; do
         SERVER=$(. "$line" && echo "$SERVER") CLI=$(. "$line" && echo "${CLI-}")
@@ -22,7 +25,7 @@ prove() {
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     {
-        fetch "$id" "$name" | unpack "$TEMP/sum" | "$TEE" "$TEMP/server/dump.rdb" | {
+        STAGE=verification STAGE_BYTES=$bytes fetch "$id" "$name" | unpack "$TEMP/sum" | "$TEE" "$TEMP/server/dump.rdb" | {
             run_checker rdb >"$TEMP/checked"
             echo $? >"$TEMP/checker-status"
             cat >/dev/null

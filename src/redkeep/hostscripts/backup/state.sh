@@ -17,6 +17,7 @@ done
 for file in due-ran store-changed looked lost settings ../unfinished.json; do
     [ ! -e "$file" ] || echo "${file#../} $(stat -c %Y "$file")"
 done
+#include backup/progress.sh
 for chain in chain-*; do
     if [ ! -d "$chain" ] || [ ! -d "../${chain#chain-}" ]; then
         continue

@@ -46,8 +46,9 @@ shard_slots() {
 }
 
 # require_idle KIND: fails if KIND is timer and a Redkeep command runs or a restore is unfinished, because the
-# keys might be partly replaced.
+# keys might be partly replaced. A manual backup can have lost its lock to a restore just before this script began.
 require_idle() {
+    if [ "$1" = now ] && grep -qs '(restore)$' "$BASE/operator.lock" && ! flock -n "$BASE/operator.lock" true; then give_way; fi
     [ "$1" != timer ] || {
         flock -n "$BASE/operator.lock" true && ! restore_is_unfinished
     } || fail "a Redkeep command is running, or a restore is unfinished; the next try is in 5 minutes"
@@ -69,26 +70,59 @@ has_same_snapshot() {
         { field_is master_replid2 "$history" "$4" && [ "$offset" -lt "$(number_field second_repl_offset "$4")" ]; }
 }
 
+# spool_folder NODE_FOLDER BYTES: prints a folder on the server's disk, if that has ample room for a snapshot of this size.
+# Each server of the host might need it three times: for this copy, a save, and a rewrite.
+spool_folder() {
+    local folder=$BASE/backup servers=("$BASE"/[0-9]*) blocks block_bytes type
+    if is_on_data_disk "$1"; then folder=$(folder_on_disk "$1"); fi
+    read -r blocks block_bytes type < <(stat -f -c '%a %S %T' "$folder") || return
+    [ "$type" != tmpfs ] && is_number "$2" && ((blocks * block_bytes > 3 * ${#servers[@]} * $2 + (1 << 30))) && echo "$folder"
+}
+
+# store_snapshot NODE_FOLDER PATH: stores the snapshot of the open node. The server's child process lives until it has sent
+# the last key. It needs memory, and a replica's sync waits for it. So if there is room, a file without a name takes the
+# snapshot at the speed of the disk.
+store_snapshot() {
+    local memory bytes folder file spool status
+    memory=$(number_field used_memory "$(query_node INFO memory)")
+    if folder=$(spool_folder "$1" "$memory") && file=$(mktemp "$folder/spool.XXXXXX" 2>/dev/null); then
+        exec {spool}<>"$file"
+        rm "$file"
+        snapshot | pack "$TEMP/sum" >&"$spool"
+        status=("${PIPESTATUS[@]}")
+        if [ "${status[*]}" = '0 0' ]; then
+            bytes=$(stat -Lc %s "/proc/self/fd/$spool")
+            STAGE=upload STAGE_BYTES=$bytes upload "$2" "$bytes" <"/proc/self/fd/$spool" || store_failed
+        fi
+        exec {spool}>&-
+    else
+        bytes=$(cat "$BASE/backup/size-$PORT" 2>/dev/null) # of the previous snapshot
+        snapshot | pack "$TEMP/sum" | STAGE=upload STAGE_BYTES=${bytes:-$memory} upload "$2" "$memory"
+        status=("${PIPESTATUS[@]}")
+        [ "${status[2]}" = 0 ] || store_failed # checked first: it makes the other commands fail too
+        if [ "${status[*]}" != '0 0 0' ]; then discard "$2"; fi
+    fi
+    [ "${status[1]}" = 0 ] || fail "the snapshot could not be compressed"
+    [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/snapshot.log")"
+}
+
 # take ID NODE_FOLDER KIND [NAME]: uploads a snapshot and then its receipt, and prints the receipt.
 take() {
-    local id=$1 node=$2 kind=$3 slots name size status info suffix begun=$SECONDS
+    local id=$1 node=$2 kind=$3 slots name size info suffix begun=$SECONDS
     open_node "$node"
     name=${4:-$(stored_name "$PORT")}
+    begin_work "$name"
     require_idle "$kind"
     if [ "$kind" = timer ]; then
         [ "$(missed_restore)" != running ] || fail "the other hosts have not finished a restore; the next try is in 5 minutes"
     fi
+    note_progress snapshot 0 -
     date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
     require_caught_up "$kind"
     slots=$(shard_slots)
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
-    size=$(number_field used_memory "$(query_node INFO memory)")
-    snapshot | pack "$TEMP/sum" | upload "$id/$name.rdb.gz" "$size"
-    status=("${PIPESTATUS[@]}")
-    [ "${status[2]}" = 0 ] || store_failed # checked first: it makes the other commands fail too
-    [ "${status[0]}${status[1]}" = 00 ] || discard "$id/$name.rdb.gz"
-    [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/snapshot.log")"
-    [ "${status[1]}" = 0 ] || fail "the snapshot could not be compressed"
+    UNFINISHED=$id/$name.rdb.gz
+    store_snapshot "$node" "$UNFINISHED"
     size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
     [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved during the snapshot"
     require_idle "$kind"
@@ -100,6 +134,8 @@ take() {
     printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "history": "%s", "version": 1}\n' \
         "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
         "$INSTALLATION" "$(memory_limit)" "$(field master_replid "$info") $(number_field master_repl_offset "$info")" >"$TEMP/receipt"
+    UNFINISHED=
+    echo "$size" 2>/dev/null >"$BASE/backup/size-$PORT"
     store_file "$TEMP/receipt" "$id/$name.json" || store_failed
     cat "$TEMP/receipt"
 }

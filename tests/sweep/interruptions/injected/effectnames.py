@@ -15,7 +15,7 @@ _READS = re.compile(
 _KEY_WRITES = re.compile(r"RESTORE|M?SET|DEL|UNLINK|[SZX]ADD|HSET|RPUSH|X(GROUP|SETID|CLAIM)|H?PEXPIRE(AT)?")
 _WITH_SUBCOMMAND = ("CONFIG", "ACL", "CLIENT", "CLUSTER", "SENTINEL", "FUNCTION", "SCRIPT")
 _READING_SCRIPTS = re.compile(
-    r"^(facts/|logs/|\w+/(look|list|read)\b|install/(identify|aptversions)|true$"
+    r"^(facts/|logs/|\w+/(look|list|read|progress)\b|install/(identify|aptversions)|true$"
     r"|(ls|cat|df|du|stat|test|sha256sum) )|exec cat --"
     r"|^systemctl is-active |^\[ ! -e redkeep-apt \]"
     r"|^\[ [^]]* \]$|^backup (list|chains|owners|fetch)|nodes/tryusers|gate\.returns|flock \S+ true$"
