@@ -119,3 +119,21 @@ def test_a_routine_run_starts_rclone_once_and_a_later_one_replaces_a_lost_piece(
         compared.write_text(f"{int(second) - 300} {store}\n")
         run_backup_script(site, "writes", "routine")
         assert [path.name.split("-")[:2] for path in pieces(site) - before] == [lost.name.split("-")[:2]]
+
+
+def test_backup_work_is_killed_first_and_a_killed_program_is_a_failure(tmp_path):
+    with deployment(VALKEY, tmp_path) as site:
+        store_until_now(site)
+        wrap_rclone(
+            site, f'cat /proc/self/oom_score_adj >{tmp_path}/score; [[ $* != *" cat "* ]] || kill -9 $$'
+        )
+        assert "rclone was killed" in run_backup_script(site, "announce").stderr
+        assert (tmp_path / "score").read_text() == "1000\n"
+
+        (deployment_folder(site) / "backup/credentials").write_text(
+            "gzip() { echo cut; kill -9 $BASHPID; }\n"
+        )
+        before = pieces(site)
+        site.admin(site.port).set("order", 1)
+        assert run_backup_script(site, "writes").returncode
+        assert pieces(site) == before

@@ -170,3 +170,9 @@ def test_the_stored_writes_are_read_from_the_files_of_a_release(tmp_path):
 def test_only_a_plain_piece_skips_the_searches_for_flushes_and_holes(commands, stamp, tmp_path):
     size = (tmp_path / "1.aof").write_bytes(b"#TS:1700000001\r\n" + commands + b"#TS:1700000009\r\n")
     assert call("backup", f"stamp_of_plain_piece . 0 {size}", folder=tmp_path) == (int(not stamp), stamp)
+
+
+@pytest.mark.parametrize(("kills", "result"), [(3, (0, "purge\n")), (4, (1, ""))])
+def test_nothing_is_deleted_after_the_kernel_has_killed_a_process(kills, result, tmp_path):
+    code = f'oom_kills() {{ echo {kills}; }}; store() {{ echo "$1"; }}; delete purge old'
+    assert call("backup", code, folder=tmp_path, KILLS_BEFORE=3) == result

@@ -62,7 +62,8 @@ note_position() {
 require_caught_up() {
     local info goal position last='' moved=$SECONDS
     info=$(query_node INFO replication)
-    if ! field_is role slave "$info"; then return 0; fi
+    if field_is role master "$info"; then return 0; fi
+    read_field role "$info" || fail "$HOST:$PORT or its primary does not answer"
     goal=$(position_in "$(info_of_primary "$info")")
     # A command has just compared the offsets (snapshotsources.py), and can reach a primary that this script cannot.
     if [ -z "$goal" ] && [ "$1" != timer ]; then return 0; fi

@@ -221,7 +221,15 @@ upload_commands() {
     fi
     chain=chains/$name/$(<"$folder/id")
     piece=$start-$total-$until.aof.gz
-    commands_between "$folder" "$start" "$total" | gzip -1 | upload "$chain/$piece" $((total - start)) || store_failed
+    commands_between "$folder" "$start" "$total" | gzip -1 | upload "$chain/$piece" $((total - start))
+    case ${PIPESTATUS[*]} in
+        '0 0 0') ;;
+        *' 0') # the name of a cut piece would promise its writes
+            discard "$chain/$piece"
+            record_failure "the writes of $HOST:$PORT could not be read or compressed"
+            ;;
+        *) store_failed ;;
+    esac
     # On a full disk, a piece that is missing from this list must not count as sent: it would be deleted.
     echo "$piece;$(uploaded_bytes)" >>"$folder/uploaded" && echo "$total" >"$folder/sent.new" && mv "$folder/sent.new" "$folder/sent"
     if [ -z "$BEHIND" ] && [ -e "$folder/behind" ]; then rm "$folder/behind"; fi

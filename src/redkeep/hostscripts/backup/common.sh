@@ -39,11 +39,19 @@ TRIES=5
 # With STAGE and STAGE_BYTES, this call is the progress of the running work.
 # shellcheck disable=SC2086
 store() {
+    local status
     (
         if [ -n "${STAGE-}" ]; then note_progress "$STAGE" "$STAGE_BYTES" $BASHPID; fi
         exec "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" ${STORE_LIMITS-}
     ) 2>"$TEMP/store.log"
+    status=$?
+    # Callers tolerate some errors in the log, but not if the rest of the work is missing.
+    if [ $status -gt 128 ]; then echo "$(date '+%Y/%m/%d %T') rclone was killed; the host might lack memory" >"$TEMP/store.log"; fi
+    return $status
 }
+
+# optional_record PATH: prints a small file, or nothing if the store lacks it or has it with another key.
+optional_record() { store cat "backup:$1" || [[ $? = [34] ]] || grep -qE 'crypted|truncated block' "$TEMP/store.log"; }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() {
     sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log" |
@@ -116,7 +124,7 @@ run_checker() {
     run_as=$(as_service)
     [ -z "$run_as" ] || [ ! -p /dev/stdin ] || chown "$SERVICE_USER" /dev/stdin
     # shellcheck disable=SC2086,SC2016 # $run_as is a list of words
-    env -i PATH="$PATH" LC_ALL=C $run_as "$BASH" -c 'echo 1000 >/proc/self/oom_score_adj; exec -a "$0" "$1" /dev/stdin' \
+    env -i PATH="$PATH" LC_ALL=C $run_as "$BASH" -c 'exec -a "$0" "$1" /dev/stdin' \
         "redis-check-$1,valkey-check-$1" "$SERVER" 2>&1 | tail -c 4000
 }
 

@@ -22,7 +22,7 @@ list() {
     cut -d ';' -f 1 "$TEMP/sizes" | grep -vxFf "$TEMP/cut" >"$TEMP/snapshots"
     find "$TEMP/list" -name '*.proof.json' -printf '%P\n' | grep -vxFf <(sed 's/rdb\.gz$/proof.json/' "$TEMP/snapshots") |
         (cd "$TEMP/list" && xargs -r -d '\n' rm --)
-    find "$TEMP/list" -name '*.json' -exec cat {} +
+    find "$TEMP/list" -name '*.json' -exec cat {} + || exit
     sed -n 's/^\([0-9-]*\)\/\([A-Za-z0-9_.-]*\)\.rdb\.gz$/{"id": "\1", "name": "\2", "proved": "", "keys": null}/p' "$TEMP/cut"
 }
 

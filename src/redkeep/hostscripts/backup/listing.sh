@@ -17,7 +17,7 @@ list_backups() {
     else
         list_objects '' "${WITH_TIME[@]}" --max-depth 2 >"$TEMP/objects"
     fi
-    grep -E '^[^/]+/[^/]+$' "$TEMP/objects" || true
+    grep -E '^[^/]+/[^/]+$' "$TEMP/objects" || [ $? = 1 ] || exit
 }
 
 # until_chains: copies a listing without chains/, which has an object for each minute. S3 sorts by name, so the backups

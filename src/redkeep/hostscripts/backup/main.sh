@@ -74,6 +74,7 @@ umask 077
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 [ "${1-}" != ended ] || { "$@"; exit; }
+echo 1000 2>/dev/null >/proc/self/oom_score_adj # when memory runs out, this work dies before a server
 # shellcheck source=/dev/null
 . "$BASE/backup/settings"
 # shellcheck source=/dev/null

@@ -7,10 +7,15 @@ note_restore() {
 }
 
 # missed_restore: prints "running" or "ended" if this host has had no part in that restore, nor in a later change.
+# Prints "unknown" if the store does not tell.
 missed_restore() {
-    local generation stage TRIES=2
+    local record generation stage TRIES=2
     [ -n "$PEERS" ] || return 0
-    read -r generation stage < <(store cat "backup:$INSTALLATION.restored")
+    if ! record=$(optional_record "$INSTALLATION.restored"); then
+        echo unknown
+        return
+    fi
+    read -r generation stage <<<"$record"
     ! is_number "$generation" || [ "$generation" -le "$(record_generation)" ] || echo "$stage"
 }
 
@@ -18,6 +23,10 @@ missed_restore() {
 # standalone mode needs this, because it has no votes.
 is_replaced_primary() {
     set_targets "$PEERS"
-    [ "$MODE" = standalone ] && [ $((2 * $(grep -c state=online <<<"$1") + 1)) -le ${#TARGETS[@]} ] && [ -n "$(missed_restore)" ]
+    [ "$MODE" = standalone ] && [ $((2 * $(grep -c state=online <<<"$1") + 1)) -le ${#TARGETS[@]} ] || return
+    case $(missed_restore) in
+        unknown) (store_failed) || exit 2 ;;
+        '') return 1 ;;
+    esac
 }
 

@@ -17,7 +17,7 @@ announce() {
     [ -s "$BASE/backup/owner" ] || return 0
     TRIES=2
     # This host might have been off during a claim or a restore.
-    store cat "backup:$INSTALLATION.owner.json" | sed 's/, "seen": .*/}/' >"$TEMP/announced"
+    optional_record "$INSTALLATION.owner.json" | sed 's/, "seen": .*/}/' >"$TEMP/announced" || store_failed
     [ "$(last_event "$TEMP/announced")" -le "$(last_event "$record")" ] || record=$TEMP/announced
     sed "s/}\$/, \"seen\": $(date +%s), \"destroyed\": ${1:-false}}/" "$record" >"$TEMP/owner"
     store_file "$TEMP/owner" "$INSTALLATION.owner.json" || store_failed

@@ -81,7 +81,7 @@ load_keys() {
     while kill -0 $$ && [ -p "$TEMP/server/dump.rdb" ] && : <>"$TEMP/server/dump.rdb"; do sleep 0.1; done >/dev/null 2>&1 &
     waker=$!
     exec {log}< <(
-        cd "$TEMP/server" && echo 1000 >/proc/self/oom_score_adj
+        cd "$TEMP/server" || exit
         # env -i hides the credentials of the store and the encryption key from the server.
         # shellcheck disable=SC2086 # $run_as is a list of words
         exec env -i PATH="$PATH" LC_ALL=C $run_as "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'

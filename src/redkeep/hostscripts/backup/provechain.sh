@@ -47,7 +47,7 @@ digest_of() {
     mv "$TEMP/manifest" "$1/appendonlydir/appendonly.aof.manifest"
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] || chown -R --no-dereference "$SERVICE_USER" "$1"
     (
-        cd "$1" && echo 1000 >/proc/self/oom_score_adj
+        cd "$1" || exit
         # shellcheck disable=SC2046 # as_service prints a list of words
         exec env -i PATH="$PATH" LC_ALL=C $(as_service) "$SERVER" - >"$TEMP/server.log" 2>&1 <<CONF
 bind 127.0.0.1

@@ -7,6 +7,7 @@
 prune() {
     local id time age keep last unit format count now proved newer
     now=$(date +%s)
+    KILLS_BEFORE=$(oom_kills)
     list_own
     newer=$(cd "$TEMP/list" && newer_format . | cut -d / -f 2 | sort -u)
     # The complete and verified backups, newest first.
@@ -28,7 +29,7 @@ prune() {
                 echo "$id"
             done
         done
-    )
+    ) || return 0
     # A scheduled backup has the ID of its period's start, so an earlier manual one can have a higher ID.
     keep+=$'\n'$(head -n 1 "$BASE/backup/seen" 2>/dev/null)
     cut -d ';' -f 1 "$TEMP/backups" >"$TEMP/files"
@@ -60,9 +61,14 @@ delete_own() {
     store rmdir "backup:$1" || true # fails if files of other owners remain
 }
 
-# delete COMMAND FOLDER [OPTIONS]: runs rclone's purge or delete. Returns status 1 only if the store denies access. Its
-# lifecycle rules must then delete old backups.
+# oom_kills: prints how many processes the kernel has killed for lack of memory. Linux before 4.13 does not count them.
+oom_kills() { sed -n 's/^oom_kill //p' /proc/vmstat; }
+
+# delete COMMAND FOLDER [OPTIONS]: runs rclone's purge or delete. Returns status 1 if the store denies access. Its
+# lifecycle rules must then delete old backups. Or if a process was killed since prune began: any of its lists might
+# then lack a backup that is to stay.
 delete() {
+    if [ "$(oom_kills)" != "$KILLS_BEFORE" ]; then return 1; fi
     store "$1" "backup:$2" "${@:3}" && return
     ! grep -q AccessDenied "$TEMP/store.log" || { echo "$2 could not be deleted: the store refuses it" >&2 && return 1; }
     echo "$2 could not be deleted: $(store_error)" >&2

@@ -3,7 +3,7 @@
 # appended NAME/ID: prints all commands of a chain up to the first piece that is missing or damaged. A failed upload
 # leaves an empty or cut piece, and the next piece then has the same start. The longest whole one is used.
 appended() {
-    local start=0 file end next_until found
+    local start=0 file end next_until found bytes
     rm -rf "$TEMP/chain" && mkdir "$TEMP/chain"
     store copy "backup:chains/$1" "$TEMP/chain" --include '*.aof.gz' --min-size 1B --transfers 16 ||
         grep -qE 'crypted|truncated block' "$TEMP/store.log" || store_failed
@@ -12,7 +12,13 @@ appended() {
         # shellcheck disable=SC2012 # sed accepts only names made of digits
         while read -r end next_until; do
             file=$TEMP/chain/$start-$end-$next_until.aof.gz
-            [ "$end" -gt "$start" ] && [ "$(gzip -dc "$file" 2>/dev/null | wc -c)" = $((end - start)) ] && found=$end && break
+            if [ "$end" -le "$start" ]; then continue; fi
+            bytes=$(gzip -dc "$file" 2>/dev/null | wc -c)
+            if [ $? -gt 128 ]; then fail "gzip was killed; the host might lack memory"; fi
+            if [ "$bytes" = $((end - start)) ]; then
+                found=$end
+                break
+            fi
         done < <(ls "$TEMP/chain" | sed -n "s/^$start-\([0-9]*\)-\([0-9]*\)\.aof\.gz$/\1 \2/p" | sort -rn)
         [ -n "$found" ] || return 0
         gzip -dc "$file" || exit
@@ -25,7 +31,7 @@ chains() {
     TRIES=2
     list_objects chains "${WITH_TIME[@]}" >"$TEMP/chains"
     download_listed chains "$TEMP/chains" >/dev/null
-    find "$TEMP/list" -name '*.json' -exec cat {} +
+    find "$TEMP/list" -name '*.json' -exec cat {} + || exit
     sed -n 's/\(\.gz\);[1-9][0-9]*;[^;]*$/\1/p' "$TEMP/chains"
 }
 
@@ -37,7 +43,7 @@ prune_chains() {
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue
         has_own_prefix "$chain" || [[ ! $chain =~ ^[0-9a-f]{8}\. ]] || continue
         until=$(store lsf "backup:chains/$chain" --include '*.aof.gz') || continue
-        until=$(sed -n 's/.*-\([0-9]*\)\.aof\.gz$/\1/p' <<<"$until" | sort -n | tail -n 1)
+        until=$(sed -n 's/.*-\([0-9]*\)\.aof\.gz$/\1/p' <<<"$until" | sort -n | tail -n 1) || continue
         [ "${until:-0}" -lt "$oldest" ] || continue
         download_json "chains/$chain" '*.json'
         has_own_prefix "$chain" || grep -qsF "\"installation\": \"$INSTALLATION\"" "$TEMP/list/chain.json" || continue

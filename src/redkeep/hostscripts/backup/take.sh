@@ -114,7 +114,10 @@ take() {
     begin_work "$name"
     require_idle "$kind"
     if [ "$kind" = timer ]; then
-        [ "$(missed_restore)" != running ] || fail "the other hosts have not finished a restore; the next try is in 5 minutes"
+        case $(missed_restore) in
+            running) fail "the other hosts have not finished a restore; the next try is in 5 minutes" ;;
+            unknown) store_failed ;;
+        esac
     fi
     note_progress snapshot 0 -
     date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
