@@ -51,7 +51,10 @@ store() {
 }
 
 # optional_record PATH: prints a small file, or nothing if the store lacks it or has it with another key.
-optional_record() { store cat "backup:$1" || [[ $? = [34] ]] || grep -qE 'crypted|truncated block' "$TEMP/store.log"; }
+# S3 can answer 403 for a file that does not exist.
+optional_record() {
+    store cat "backup:$1" || [[ $? = [34] ]] || grep -qE 'crypted|truncated block|StatusCode: 403' "$TEMP/store.log"
+}
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() {
     sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log" |

@@ -7,13 +7,13 @@
 stored_until() (
     cd "$1" && [ -e uploaded ] && [ -e source ] || exit 0
     second=$(sed -n 's/^[0-9]*-[0-9]*-\([0-9]*\)\.aof\.gz;[1-9].*/\1/p' uploaded | sort -n | tail -n 1)
-    since='' limit=''
-    if [ -e since ]; then read -r since <since; fi
+    first='' limit=''
+    if [ -e since ]; then read -r first <since; fi
     if [ -e behind ]; then
         read -r limit <behind
         if [ "${limit:-0}" -lt "${second:-0}" ]; then second=$limit; fi
     fi
-    if [ "${second:-0}" -ge "${since:-1}" ] && read -r _ slots <source; then
+    if [ "${second:-0}" -ge "${first:-1}" ] && read -r _ slots <source; then
         echo "$second $slots"
     elif [ -e earlier ]; then
         cat earlier
