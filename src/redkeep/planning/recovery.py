@@ -45,15 +45,20 @@ def complete_until(observed: Observed, replica: DesiredNode) -> int | None:
     return heard.complete_until(view.info) if heard and view else None
 
 
+def data_age(observed: Observed, replica: DesiredNode) -> str:
+    """Returns the words that follow the number of the replica's keys. Empty if the age is unknown."""
+    if not (second := complete_until(observed, replica)):
+        return ""
+    facts = observed.facts[replica.host]
+    seconds = math.ceil(time.time() + facts.clock_offset + facts.clock_uncertainty - second)
+    return tr(", and all writes up to {seconds} s ago", seconds=seconds) if seconds > 0 else ""
+
+
 def promotion_cost(observed: Observed, replica: DesiredNode, primary: str) -> str:
     """Says what is lost if the replica replaces a primary that is down."""
     view = observed.views[replica.name]
     source = tr(" from its own disk") if was_never_linked(view) else ""
-    until = "" if source else tr(", of unknown age")
-    if second := complete_until(observed, replica):
-        facts = observed.facts[replica.host]
-        seconds = math.ceil(time.time() + facts.clock_offset + facts.clock_uncertainty - second)
-        until = tr(", and all writes up to {seconds} s ago", seconds=seconds) if seconds > 0 else until
+    until = data_age(observed, replica) or ("" if source else tr(", of unknown age"))
     return tr(
         "{replica} has {keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
         "{primary} comes back as a replica",

@@ -137,3 +137,18 @@ def test_backup_work_is_killed_first_and_a_killed_program_is_a_failure(tmp_path)
         site.admin(site.port).set("order", 1)
         assert run_backup_script(site, "writes").returncode
         assert pieces(site) == before
+
+
+def test_the_seconds_before_a_rolling_restart_can_be_restored(tmp_path):
+    """Every server writes a new append-only file, so only the uploader's links have these seconds."""
+    with deployment(VALKEY, tmp_path, "sentinel") as site:
+        store_until_now(site)
+        server = site.admin(site.port)
+        server.set("key", "before")
+        second = int(time.time()) + 2
+        until(lambda: time.time() > second + 2)
+        server.set("key", "after")
+        site.run("restart", *(f"local:{port}" for port in site.servers), "--yes").ok()
+        store_until_now(site)
+        site.run("restore", "--at", str(second), "--keys", "key", "--yes").ok()
+        until(lambda: site.admin(site.port).get("key") == "before")

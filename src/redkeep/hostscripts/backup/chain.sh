@@ -240,8 +240,8 @@ upload_commands() {
 }
 
 # end_chain DATA FOLDER MANIFEST SOURCE: uploads the rest of the old files, and keeps them for prove_chain if the new
-# base directly follows them. SOURCE is the server's run ID and hash slots. If either has changed, nothing is uploaded
-# or kept, because the files might no longer match the chain.
+# base directly follows them. SOURCE is the server's run ID and hash slots. If either has changed, the files might no
+# longer match the chain: nothing is kept, and only the end before a planned restart is uploaded.
 end_chain() {
     local data=$1 folder=$2 manifest=$3 source=$4 file ended
     ended=$(ended_folder "$PORT")
@@ -262,6 +262,12 @@ end_chain() {
                 sed -n 's/.*-\([0-9]*\)\.aof\.gz;.*/\1/p' "$folder/uploaded" | sort -n | tail -n 1 >"$ended/until"
             fi
             mv "$folder/id" "$ended/id"
+        fi
+    elif [ "$(timeout 5 head -c 40 "${data%/*}/gate.saved" 2>/dev/null) ${source#* }" = "$(<"$folder/source")" ]; then
+        # After a planned restart, no other file of this server has these seconds (resume/common.sh).
+        file=$(command_files "$folder" | tail -n 1)
+        if [ -n "$file" ] && [ "$(command_bytes "$folder")" -gt "$(<"$folder/sent")" ]; then
+            upload_commands "$folder" $(($(stat -c %Y "$folder/$file") - 1))
         fi
     fi
     rm -f "$folder"/{id,*.rdb,*.aof}

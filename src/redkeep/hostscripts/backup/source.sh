@@ -64,19 +64,37 @@ is_cluster_source() {
     [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]
 }
 
-# sent_full_sync FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
-sent_full_sync() {
-    local folder=$1 info=$2 now=$3 count last='' until=''
+# covers_replica FOLDER INFO NOW: whether this is a primary whose replica has got a new base in the last ten minutes: by
+# a full resynchronization, or by a restart with a partial one.
+covers_replica() {
+    local folder=$1 info=$2 now=$3 count last='' until='' partial last_partial=''
     read_number sync_full "$info"
     count=$VALUE
+    read_number sync_partial_ok "$info"
+    partial=${VALUE:-0}
     [ ! -e "$folder/synchronized" ] || read -r last until <"$folder/synchronized"
+    if [ -e "$folder/continued" ]; then read -r last_partial <"$folder/continued"; fi
     [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$((now + 600))
+    if [ "$partial" -gt "${last_partial:-$partial}" ] && has_restarted_replica "$info"; then until=$((now + 600)); fi
     echo "${count:-0} ${until:-0}" >"$folder/synchronized"
+    echo "$partial" >"$folder/continued"
     field_is role master "$info" && [ "$now" -lt "${until:-0}" ]
 }
 
+# has_restarted_replica INFO: whether a replica of this primary has started in the last five minutes.
+has_restarted_replica() {
+    local line
+    while IFS= read -r line; do
+        if read_replica "$line" && [[ " $PEERS " == *" $REPLICA_ADDRESS "* ]] &&
+            read_number uptime_in_seconds "$(query "$REPLICA_ADDRESS" INFO server)" && [ "$VALUE" -lt 300 ]; then
+            return 0
+        fi
+    done <<<"$1"
+    return 1
+}
+
 # duty FOLDER INFO PRIMARY_INFO NODES NOW: prints what the open node does about the new writes. Fails if it is undecided.
-#   upload   it is the source. So is a primary for ten minutes after a replica's full resynchronization: that
+#   upload   it is the source. So is a primary for ten minutes after a replica's full sync or restart: that
 #            replica's chain lacks the writes just before its new base, and its host might have no timer yet.
 #   wait     another server was the source in the previous run, and might only restart. A new chain costs a whole base.
 #   finish   it was the source in the previous run, and uploads once more while its successor waits
@@ -93,7 +111,7 @@ duty() {
     fi
     status=$?
     if [ $status = 2 ]; then return 1; fi
-    if sent_full_sync "$folder" "$info" "$now"; then
+    if covers_replica "$folder" "$info" "$now"; then
         status=0
     elif [ -e "$folder/standby" ]; then
         duty='wait'

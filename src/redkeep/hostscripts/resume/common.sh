@@ -6,7 +6,8 @@
 #
 # Until then, a replica is in the same state as after a full sync. A primary listens only on HIDDEN, so it accepts no write
 # that its file would lack. After any failure, the next start loads the append-only file. Files in the data folder:
-#   gate.saves    step 1 is done
+#   gate.saves    the run ID of the process for which step 1 is done
+#   gate.saved    the same after step 2: the old append-only file is whole, and the backup can store its end
 #   gate.resumes  "replica" or "primary", from step 2 to the end of step 3
 #   start.conf    the settings of step 2, or empty; the server reads it last
 HIDDEN=127.254.0.1

@@ -10,6 +10,7 @@ choose_snapshot() {
         echo "$STARTS_AS" >gate.resumes && sync gate.resumes . && resumes_as "$STARTS_AS" &&
         resume_settings >start.conf && [ -s start.conf ]; then
         RESUMES=true
+        mv -f gate.saves gate.saved
         log "loading the snapshot of the last stop, so that only the missed writes are sent"
     else
         : >start.conf

@@ -11,7 +11,7 @@ save_at_stop() {
     fi
     # A server that cannot save would refuse to stop.
     if has_free_bytes $((2 * bytes)) && field_is rdb_last_bgsave_status ok "$INFO" && set_own 127.0.0.1 save '31536000 1'; then
-        : >gate.saves
+        field run_id "$INFO" >gate.saves
     fi
 }
 

@@ -14,7 +14,7 @@ from redkeep.model.plan import Plan, Step
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.readdress import is_set_up
-from redkeep.planning.recovery import best_replica
+from redkeep.planning.recovery import best_replica, data_age
 from redkeep.planning.refill import Refill, refills
 from redkeep.planning.switchover import is_primary
 from redkeep.run.context import Context
@@ -134,7 +134,7 @@ def _copy(state: State, member: DesiredNode, promoted: str | None) -> str:
             "the copy on {node} survives, with {keys} keys",
             node=best.name,
             keys=observed.views[best.name].keys,
-        )
+        ) + data_age(observed, best)
     if stopped := [node.name for node in shard if is_set_up(desired, observed, node)]:
         return tr("the files of {nodes} survive", nodes=listed(stopped))
     return tr("it is new")
