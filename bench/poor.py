@@ -47,7 +47,7 @@ class Side:
         self.site.write(FILE.format(mode=mode, replicas=1 if mode == "cluster" else 2))
         self.planned = self.site.run("plan", "--json").json.get("traffic_per_month")
         self.site.apply()
-        self.site.run("backup", "now", "--yes").ok()
+        self.site.run("backup", "now").ok()
         with self.lab.inside():
             self.client = stack.enter_context(closing(self.site.client()))
 
