@@ -89,16 +89,21 @@ def test_a_replica_that_is_behind_claims_no_writes_that_it_lacks(site):
         assert site.run("backup", "now", "--json").ok().json["keys"] == 1
     store_until_now(site)
     assert shown(site) > written
+    assert not list(
+        site.run.folder.glob(f"store/*/chains/*-{site.port}")
+    )  # its snapshot was no replica's sync
 
 
 def test_no_run_after_a_switchover_is_without_an_upload(site):
     store_until_now(site)
     site.run("switchover", "--to", f"local:{site.servers[1]}", "--yes").ok()
+    run_id = site.admin(site.servers[1]).info()["run_id"]  # Sentinels learn it with their next INFO
+    until(lambda: all(site.admin(p).sentinel_master(site.name)["runid"] == run_id for p in site.sentinels))
     for _ in range(3):
         before = pieces(site)
         site.admin(site.servers[1]).incr("runs")
-        run_backup_script(site, "writes")
-        assert pieces(site) > before
+        result = run_backup_script(site, "writes")
+        assert pieces(site) > before, result.stderr
 
 
 def test_a_routine_run_starts_rclone_once_and_a_later_one_replaces_a_lost_piece(tmp_path):

@@ -69,6 +69,7 @@ receive_snapshot() {
             -*) echo "${line#-}" >"$TEMP/snapshot.log" && return 1 ;;
         esac
     done
+    discount_snapshot
     echo "the connection broke; the server's log has the cause" >"$TEMP/snapshot.log"
     mkfifo "$TEMP/end.pipe"
     if is_number "${line#\$}"; then # with repl-diskless-sync no, the length comes first
@@ -86,3 +87,9 @@ receive_snapshot() {
         [ "\$EOF:$(tr -d '\0' <"$TEMP/end")" = "$line" ]
     fi
 }
+
+# discount_snapshot: the open node counts a backup's snapshot in sync_full, but that is no reason to upload a base.
+discount_snapshot() {
+    local file=$BASE/backup/chain-$PORT/synchronized count until
+    if read -r count until <"$file"; then echo "$((count + 1)) $until" >"$file"; fi
+} 2>/dev/null

@@ -8,11 +8,13 @@ umask 077
 
 #include lib/asuser.sh
 #include lib/client.sh
+#include backup/snapshot.sh
 #include backup/take.sh
 
 set -u # only here: this script is no file, so the included code finds no BASH_SOURCE
 TEMP=$(mktemp -d) || exit
 trap 'rm -rf "$TEMP"' EXIT
+BASE=${1%/*}
 open_node "$1"
 file=$1/data/$2
 snapshot | as_user "$SERVER_USER" dd of="$file.new" bs=1M conv=fsync status=none || { cat "$TEMP/snapshot.log" >&2 && exit 1; }
