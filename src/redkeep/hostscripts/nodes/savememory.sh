@@ -16,6 +16,9 @@ TEMP=$(mktemp -d) || exit
 trap 'rm -rf "$TEMP"' EXIT
 BASE=${1%/*}
 open_node "$1"
+if [ -z "$CLI" ]; then # query would run this script as a file
+    query_node() { raw_query 127.0.0.1 "$SERVER_PORT" "$@" && echo "$REPLY"; }
+fi
 file=$1/data/$2
 snapshot | as_user "$SERVER_USER" dd of="$file.new" bs=1M conv=fsync status=none || { cat "$TEMP/snapshot.log" >&2 && exit 1; }
 # The server sends a mark of 40 hex digits after the snapshot. In an append-only file, the mark would count as damage.
