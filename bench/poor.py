@@ -31,6 +31,7 @@ from redkeep.planning.traffic import MONTH_S
 FILE = """mode: {mode}
 replicas: {replicas}
 clients: public
+persistence: rdb+aof
 engine: {{flavor: valkey, source: bundled}}
 accept_risk: [engine-flaw]
 backup: {{to: /mnt/backups, every: 24h}}
@@ -62,8 +63,11 @@ class Side:
         return nodes, sum(map(self.lab.processor_seconds, self.lab.hosts)) - nodes
 
     def restart(self, megabytes: float, mbit: float) -> tuple[int, float]:
-        for host in self.lab.hosts:
-            self.lab.exec(host, "systemctl stop 'redkeep-*-backup*.timer'")
+        run = self.site.run
+        run.write(
+            run.file.read_text().replace(", every: 24h", "")
+        )  # the shared folder is too small for this data
+        self.site.apply()
         url = self.site.run("url", "--user", "admin", "--reveal", "--json").ok().json
         login = Login(url["password"], url["user"], ssl.create_default_context(cafile=url["ca"]))
         servers = [address_of(n["announced"]) for n in self.site.status()["nodes"] if n["role"] != "sentinel"]

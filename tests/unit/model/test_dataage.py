@@ -13,11 +13,11 @@ FILE = "/base/6379/data/kept/current/state"
 @pytest.mark.parametrize(
     ("history", "offset", "second"), [(NEW, 900, 1179), (NEW, 899, 1119), (OLD, 999, 1059), (OLD, 99, None)]
 )
-def test_only_a_reached_offset_of_the_same_history_counts(history, offset, second):
+def test_only_a_reached_offset_of_the_same_history_counts(history, offset, second, tmp_path):
     info = {"master_replid": history, "master_repl_offset": str(offset)}
     assert parse_heard([f"{FILE}:HEARD {MARKS}"])["6379"].complete_until(info) == second
     code = 'if read_time_of "$@"; then echo "$VALUE"; else echo None; fi'
-    assert call("keep", code, history, str(offset), MARKS)[1].strip() == str(second)
+    assert call("keep", code, history, str(offset), MARKS, folder=tmp_path)[1].strip() == str(second)
 
 
 def test_an_earlier_history_counts_up_to_its_fork():
