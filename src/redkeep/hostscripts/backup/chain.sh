@@ -60,6 +60,7 @@ after_move() {
 # Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info primary nodes='' duty goal manifest base since ahead
+    if [ -e "$node/data/gate.resumes" ]; then return 0; fi # it is about to write a new base (resume/common.sh)
     open_node "$node"
     folder=$BASE/backup/chain-$PORT
     make_chain_folder "$node"
