@@ -77,6 +77,8 @@ sync_stored() {
 # BYTES is about its size before compression. S3 takes at most 10,000 parts, which have room for twice that.
 upload() {
     local part_mib=$(((${2:-0} * 2 / 10000 >> 20) + 1))
+    # For a small file, collecting garbage is a fifth of rclone's processor time.
+    if [ "${2:-$((1 << 20))}" -lt $((1 << 20)) ]; then local -x GOGC=off GOMEMLIMIT=96MiB; fi
     dd bs=1M 2>"$TEMP/dd.log" | store --s3-chunk-size "$((part_mib > 5 ? part_mib : 5))M" rcat "backup:$1" && sync_stored "$1" && return
     discard "$1"
     return 1

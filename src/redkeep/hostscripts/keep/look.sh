@@ -20,7 +20,11 @@ look() {
     if [ "${1-}" != --stopping ]; then hear_primary; fi
     remember_current
     save_state
-    if [ "$K_ROLE" != slave ] && [ "${1-}" != --stopping ] && field_is role master "$INFO"; then vouch; fi
+    if [ "$K_ROLE" = slave ] || [ "${1-}" = --stopping ] || ! field_is role master "$INFO"; then return 0; fi
+    # Without earlier histories, a replica waits for the voucher only just after our start.
+    if [ -n "$K_OWN_IDS" ] || ! read_number uptime_in_seconds "$INFO" || [ "$VALUE" -lt 30 ]; then
+        vouch
+    fi
 }
 
 # record_late: the primary has started without its last writes, and the disk had room only for an empty file that says so.
