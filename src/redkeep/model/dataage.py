@@ -15,6 +15,13 @@ class Heard(Value):
     marks: tuple[tuple[str, int, int], ...] = ()
     #: the result at the host's last look; 0 if there is none
     current: int = 0
+    #: the server's replication ID, if it was a primary with keys at that look
+    own_history: str = ""
+
+    def awaits_notice(self, info: Mapping[str, str]) -> bool:
+        """Whether a full sync has replaced that history since. The host records it at its next look."""
+        histories = ("", info.get("master_replid"), info.get("master_replid2"))
+        return info.get("master_link_status") == "up" and self.own_history not in histories
 
     def complete_until(self, info: Mapping[str, str]) -> int | None:
         """``info`` is the replica's INFO. It can have up to a minute more, because the host looks once a minute."""
@@ -32,7 +39,7 @@ def parse_heard(lines: Iterable[str]) -> dict[str, Heard]:
     found: dict[str, dict[str, str]] = {}
     for line in lines:
         if match := re.search(
-            r"/(\d+)/data/kept/current/state:(HEARD(?= )|CURRENT(?= \d{1,12}$)) (.*)", line
+            r"/(\d+)/data/kept/current/state:(HEARD|ROLE|ID|KEYS|CURRENT(?= \d{1,12}$)) (.*)", line
         ):
             found.setdefault(match[1], {})[match[2]] = match[3]
     mark = re.compile(r"([0-9a-f]{40}),(\d{1,18}),(\d{1,12})\b")
@@ -40,6 +47,7 @@ def parse_heard(lines: Iterable[str]) -> dict[str, Heard]:
         folder: Heard(
             tuple((m[1], int(m[2]), int(m[3])) for m in mark.finditer(values.get("HEARD", ""))),
             int(values.get("CURRENT", 0)),
+            values.get("ID", "") if (values.get("ROLE"), values.get("KEYS")) == ("master", "yes") else "",
         )
         for folder, values in found.items()
     }

@@ -14,6 +14,8 @@ _STAGES = {
     "upload": tr("uploading the snapshot of {node}"),
     "verification": tr("verifying the snapshot of {node}"),
 }
+#: What rclone writes before the first data. A rate from that would promise days.
+_SETUP_BYTES = 32 << 10
 _BYTES, _SECONDS = r"(\d{1,18})", r"(\d{1,12}\.\d+)"
 _LINE = re.compile(
     rf"(?:[0-9a-f]{{8}}\.)?([\w.-]+)-(\d+) ({'|'.join(_STAGES)}) {_BYTES} {_SECONDS} {_SECONDS} ?{_BYTES}?"
@@ -36,7 +38,7 @@ class RunningBackup(Value):
         if not done:
             return cls(f"{host}:{port}", stage)
         seconds = float(now) - float(began)
-        rate = int(done) / seconds if seconds >= 1 else None
+        rate = int(done) / seconds if seconds >= 1 and int(done) > _SETUP_BYTES else None
         return cls(f"{host}:{port}", stage, Transfer(int(done), int(total) or None, rate))
 
     @property

@@ -175,7 +175,7 @@ async def assess(
         all(c.answer == "yes" for c in of_machines)
         and len(parts := await _sides(fleet, state, conditions)) > 1
     ):
-        conditions = with_cut(state.desired, conditions, parts)
+        conditions = with_cut(state.desired, state.observed, conditions, parts)
     door = ask_door(*edited, facts, repairs=repairs)
     health = verdict(
         conditions,

@@ -182,6 +182,7 @@ async def status(
             advice = (
                 [] if assessment.running_backups else [tr("a backup is running: {holder}", holder=holder)]
             )
+        advice += _coming_notices(desired, observed)
         advice += rotation_lines(deployment.secrets_file)
         migration = assessment.migration
         advice += filter(None, [edit_line, undone_promotion_note(desired, observed)])
@@ -224,6 +225,21 @@ async def status(
             known_updates(deployment, state, software),
             assessment.running_backups,
         )
+
+
+def _coming_notices(desired: Desired, observed: Observed) -> list[str]:
+    """Several switchovers in a minute also change the history, but without a full sync."""
+    return [
+        tr(
+            "{node} was a primary, and has just copied the data of another one, so writes may be missing. Within a "
+            "minute, {status} gives the period",
+            node=node.name,
+            status=Run("status").conditional,
+        )
+        for node, view in desired.answering_servers(observed)
+        if view.info.get("second_repl_offset") == "-1" and (facts := observed.facts.get(node.host))
+        if (heard := facts.heard.get(node.paths.name)) and heard.awaits_notice(view.info)
+    ]
 
 
 def _edit_line(spec: Spec, deployment: Session, state: State, *, is_busy: bool) -> str:

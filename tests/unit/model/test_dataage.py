@@ -34,3 +34,12 @@ def test_the_last_result_does_not_hold_for_a_restarted_replica():
     heard = parse_heard([f"{FILE}:CURRENT 950", f"{FILE}:HEARD 1,f"])["6379"]
     assert heard.complete_until({"master_link_down_since_seconds": "5"}) == 950
     assert heard.complete_until({"master_link_down_since_seconds": "-1"}) is None
+
+
+@pytest.mark.parametrize(
+    ("earlier", "keys", "is_due"), [("0" * 40, "yes", True), (OLD, "yes", False), ("0" * 40, "no", False)]
+)
+def test_a_notice_is_due_after_the_full_sync_of_a_former_primary(earlier, keys, is_due):
+    heard = parse_heard([f"{FILE}:ROLE master", f"{FILE}:ID {OLD}", f"{FILE}:KEYS {keys}"])["6379"]
+    info = {"master_link_status": "up", "master_replid": NEW, "master_replid2": earlier}
+    assert heard.awaits_notice(info) == is_due

@@ -206,6 +206,9 @@ def _network_sections(planned: PlanReport, *, everything: bool, with_commands: b
         yield tr("In clear text:\n") + bullets(planned.clear_text)
     opens_ports = any(step.action == "open-ports" for step in planned.plan)
     opens_ports = opens_ports or any(change.key == "allow_from" for change in planned.changes)
+    if planned.traffic_per_month and any(step.action == "start" for step in planned.plan):
+        # Over public addresses, the other hosts need a rule for each new one.
+        opens_ports = opens_ports or any(change.key.startswith("hosts.") for change in planned.changes)
     closed = planned.blocked and planned.changes_members
     if planned.firewall_rules and (everything or closed or opens_ports):
         yield tr("\nSecurity group of the cloud, inbound TCP:\n") + _firewall_table(planned)

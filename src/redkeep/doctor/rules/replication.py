@@ -308,7 +308,8 @@ def _evidence_of_unsafe_writes(node: Node) -> str:
 
 
 def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
-    if any(len(checkup.replicas_of(primary)) < 2 for primary in primaries):
+    counts = [checkup.spec.replicas] if checkup.spec else [len(checkup.replicas_of(p)) for p in primaries]
+    if any(count < 2 for count in counts):
         return [
             tr(
                 "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever the replica restarts, "

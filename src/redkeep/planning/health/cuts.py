@@ -9,8 +9,10 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
 from redkeep.model.health import HOSTS_CONNECT, MATCHES_FILE, ONE_PRIMARY, Condition
+from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.probes import Probe
+from redkeep.planning.switchover import NOWHERE, is_primary
 
 
 def sides(probes: Iterable[Probe]) -> list[list[str]]:
@@ -25,7 +27,7 @@ def sides(probes: Iterable[Probe]) -> list[list[str]]:
 
 
 def with_cut(
-    desired: Desired, conditions: Sequence[Condition], parts: Sequence[Sequence[str]]
+    desired: Desired, observed: Observed, conditions: Sequence[Condition], parts: Sequence[Sequence[str]]
 ) -> list[Condition]:
     """Adds the cut. Its effects keep their answers, but only those on writes keep their texts."""
     networks = {host.name: host.network for host in desired.spec.hosts}
@@ -38,6 +40,8 @@ def with_cut(
     def as_effect(condition: Condition) -> Condition:
         if condition.answer == "yes" or condition.stops:
             return condition
+        if condition.name == ONE_PRIMARY and (text := _second_primary(desired, observed)):
+            condition = replace(condition, text=text)
         if condition.topic == "writes" or condition.name == ONE_PRIMARY:
             return replace(condition, follows=HOSTS_CONNECT, command=Run("check"))
         is_effect = condition.topic in ("failover", "nodes") or condition.name == MATCHES_FILE
@@ -54,3 +58,18 @@ def with_cut(
         Condition("nodes", HOSTS_CONNECT, "no", text, by_hand=True, stops=cut_off),
         *map(as_effect, conditions),
     ]
+
+
+def _second_primary(desired: Desired, observed: Observed) -> str:
+    entries = desired.sentinel_entries(observed.nodes).values()
+    new = desired.at(max(entries, key=lambda entry: entry.config_epoch).address) if entries else None
+    old = next((node for node in desired.servers if node != new and is_primary(observed, node)), None)
+    if not (old and new and is_primary(observed, new)):
+        return ""
+    return tr(
+        "{old} still accepts writes, but the Sentinels have promoted {new}. When the link is back, those writes are "
+        "only in a kept copy. To make it refuse writes now: {fence}",
+        old=old.name,
+        new=new.name,
+        fence=Run("cli", old.name, "REPLICAOF", NOWHERE.host, str(NOWHERE.port)).conditional,
+    )

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.edit import KeyChange
 from redkeep.model.deploymentfile.spec import Spec
@@ -311,7 +311,7 @@ def plan_report(
                 if deployment.fleet.unconfirmed - state.request.lost
                 else primary_hints(desired, observed, switchovers)
             ),
-            *filter(None, [restore]),
+            *filter(None, [restore, _survives_less(deployment, state, steps)]),
             *([status_of(facts_in(state, migration, OldView()), running=False).line] if migration else []),
             *unfinished_lines(deployment.unfinished, observed),
             *filter(None, [backup_setup_problem(desired, observed) if scheduled and not steps else ""]),
@@ -330,6 +330,30 @@ def plan_report(
         between_networks=plan_bytes(state, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in state.placement.shards),
         sentinels=() if existing else tuple(n.name for n in state.placement.sentinels),
+    )
+
+
+def _survives_less(deployment: Session, state: State, steps: Plan) -> str:
+    """Names the clouds and zones whose loss the planned primaries survive, but not those after a rolling restart."""
+    if not any((step.stage, step.action) == ("restart", "switchover") for step in steps):
+        return ""
+    spec = with_network_zones(deployment.spec, state.observed.hosts)
+    planned, after = (
+        failure_outcomes(spec, state.placement, r) for r in (None, roles_after_plan(state, steps))
+    )
+    survived = {each.loss for each in planned if each.writes}
+    places = [
+        each.loss
+        for each in after
+        if not each.writes and each.loss in survived and each.loss.startswith(("zone", "cloud"))
+    ]
+    if not places:
+        return ""
+    return tr(
+        "with the primaries where this leaves them, the loss of {places} stops writes. To move them back afterwards: "
+        "{switchover}",
+        places=joined(", ", places),
+        switchover=Run("switchover", "--restore").conditional,
     )
 
 
