@@ -26,6 +26,15 @@ async def newer_in_store(
         return {}
     stored = await look(deployment, state, [Refill(node, _slots(state, node)) for node in copies])
     lines = {}
+    # One second for all shards. Beyond the end of its old primary's writes, a shard would get the copy's keys again.
+    common = min(
+        (
+            stored[n.shard]
+            for n in copies
+            if stored.get(n.shard, 0) > (complete_until(state.observed, n) or 0)
+        ),
+        default=0,
+    )
     for node in copies:
         second, own = stored.get(node.shard), complete_until(state.observed, node)
         if second is None:
@@ -34,12 +43,12 @@ async def newer_in_store(
             lines[node.shard] = tr(
                 "The backup store can be newer: it has the writes up to {stored}, and {node} is {known}. To use the "
                 "store, keep the applications stopped, and afterwards set all keys to that time: {restore}",
-                stored=iso_time(second),
+                stored=iso_time(common),
                 node=node.name,
                 known=tr("known to have them only up to {time}", time=iso_time(own))
                 if own
                 else tr("of unknown age"),
-                restore=Run("restore", "--at", iso_time(second)).conditional,
+                restore=Run("restore", "--at", iso_time(common)).conditional,
             )
     return lines
 

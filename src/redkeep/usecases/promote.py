@@ -60,6 +60,8 @@ class PromoteResult(Value):
     confirmed: bool = False
     #: a sentence for each proxy whose host cannot be reached
     unchecked: tuple[str, ...] = ()
+    #: what may be missing, and whether the store has it. ``--yes`` skips the question that says so.
+    costs: tuple[str, ...] = ()
 
 
 async def promote(
@@ -118,7 +120,7 @@ async def _promote(
             view = await deployment.fleet.view(node)
             history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
             promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
-    return PromoteResult(node.name, old.name, approval.applications)
+    return PromoteResult(node.name, old.name, approval.applications, costs=(approval.detail,))
 
 
 async def _require_writes_through_proxies(deployment: Session, state: State, primary: DesiredNode) -> None:
@@ -224,7 +226,9 @@ async def _without_majority(
         journal = deployment.journal("promote")
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=ACTIONS)
     others = tuple(node.name for node in successors.values() if node != new)
-    return PromoteResult(new.name, old.name if old else None, others=others, confirmed=not old)
+    return PromoteResult(
+        new.name, old.name if old else None, others=others, confirmed=not old, costs=tuple(costs)
+    )
 
 
 def _require_best(desired: Desired, observed: Observed, new: DesiredNode) -> None:

@@ -8,9 +8,9 @@ import typer
 
 from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
-from redkeep.cli.output import show
+from redkeep.cli.output import show, wrapped
 from redkeep.cli.running import run
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.promote import PromoteResult
@@ -40,7 +40,11 @@ def promote(
         yes=yes,
         applications_ready=yes,
     )
-    show(result, json, lambda result: "\n".join([_text(result), *result.unchecked]))
+    show(
+        result,
+        json,
+        lambda result: joined("\n", [_text(result), *result.unchecked, *map(wrapped, result.costs)]),
+    )
     return 0
 
 
