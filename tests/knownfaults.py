@@ -63,4 +63,5 @@ def contradictions(check):
         f"status is ok, although check has the error {finding['rule']}: {finding['evidence']}"
         for finding in (check.get("findings", ()) if is_ok else ())
         if finding["severity"] == "error" and finding["rule"] in known
+        if not finding["evidence"].startswith("READONLY")  # a healthy replica refuses a client's writes
     ]
