@@ -123,8 +123,8 @@ def test_cut_between_the_clouds_is_the_one_cause(poor):
 
 
 def test_promotion_of_a_stale_copy_names_its_age_and_the_newer_store(lab_factory, tmp_path):
-    lab = lab_factory(["b11", "a12"], poor=True, shared="/mnt/backups")
-    poor = Poor(lab, tmp_path, "mode: standalone\nreplicas: 1\nbackup: {to: /mnt/backups, every: 1h}", 1)
+    lab = lab_factory(["b11", "a12", "a13"], poor=True, shared="/mnt/backups")
+    poor = Poor(lab, tmp_path, "mode: standalone\nreplicas: 2\nbackup: {to: /mnt/backups, every: 1h}", 1)
     primary, replica = poor.pair()
     lab.network.cut_clouds()
     poor.ask(primary, "SET", "only-in-the-store", 1)
