@@ -135,3 +135,19 @@ def test_a_key_that_is_deleted_again_and_again(value, expected, tmp_path):
         look(site, ports[0])
         (copy,) = site.run("kept", "show", "--all", "--json").ok().json["copies"]
         assert (names(copy["only_in_copy"]), copy["certain"]) == expected
+
+
+@pytest.mark.safety
+def test_restore_does_not_wait_for_the_timer(tmp_path):
+    with replicated(tmp_path, VALKEY, "standalone", "rdb+aof") as site:
+        ports = fill(site)
+        old, new = map(site.admin, ports)
+        data = data_folder(site, ports[0])
+        (data / "gate.boot").unlink()  # ends the looks that follow a start
+        time.sleep(2)
+        new.replicaof("NO", "ONE")
+        old.set("{b}lost", 1)
+        old.replicaof("127.0.0.1", ports[1])
+        until(lambda: old.info()["master_link_status"] == "up", seconds=120)
+        site.run("kept", "restore", "--all", "--yes").ok()
+        assert new.get("{b}lost") == "1"

@@ -24,7 +24,7 @@ from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.drill.proxyload import proxy_load, wait_for_proxies
 from redkeep.errors import HostError, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
-from redkeep.hosts.keptcopies import read_kept
+from redkeep.hosts.keptcopies import read_kept, record_now
 from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.advice import Run
@@ -146,12 +146,11 @@ async def drill(
 
 
 async def _new_kept_copies(deployment: Session, before: State) -> tuple[str, ...]:
-    """Lets the hosts record at once which servers have replaced their data. Their timer would be up to a minute late."""
     layout, known = deployment.layout, {copy.id for copy in before.observed.kept}
 
     async def look(host: Host) -> tuple[KeptCopy, ...]:
         with contextlib.suppress(HostError):
-            await host.run(shlex.quote(layout.keep), timeout=120.0, check=False)
+            await record_now(host, layout.keep)
             return await read_kept(host, layout.base, layout.user)
         return ()
 

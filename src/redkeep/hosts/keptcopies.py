@@ -53,6 +53,11 @@ async def read_kept(host: Host, base: str, user: str) -> tuple[KeptCopy, ...]:
     return parse_kept(await query_kept(host, base, user), host.name)
 
 
+async def record_now(host: Host, keep_script: str) -> None:
+    """Lets the host record which servers have replaced their data. Its timer would be up to a minute late."""
+    await host.run(shlex.quote(keep_script), timeout=120.0, check=False)
+
+
 def parse_missed_restores(output: str) -> tuple[tuple[str, int], ...]:
     """Returns each host that has missed a restore, with its time (``hostscripts/outdated.sh``)."""
     text = base64.b64decode(output).decode(errors="replace")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UnreadableData, UsageError
+from redkeep.hosts.keptcopies import record_now
 from redkeep.kept.loading import LoadedCopy, load_copy
 from redkeep.kept.lostkeys import lost_keys
 from redkeep.kept.records import choose, observed_deployment, require_known_format, unreachable_hosts
@@ -27,6 +29,7 @@ from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.door import begin_change
+from redkeep.run.observing import current_state
 from redkeep.run.session import Session
 
 
@@ -113,6 +116,10 @@ async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve,
     async with observed_deployment(spec, file, approve) as (deployment, state):
         await begin_change(deployment, "kept restore", state)
         async with deployment.locked("kept restore"):
+            if not request.ids:
+                hosts = deployment.fleet.reachable_hosts.values()
+                await asyncio.gather(*(record_now(host, deployment.layout.keep) for host in hosts))
+                state = await current_state(deployment, state)
             return await _each_copy(deployment, state, request, approve, emit)
 
 

@@ -211,6 +211,13 @@ class Night:
         keys = " ".join(self.must("cli", name, "KEYS", "*count").out for name in primaries)
         return {tag for tag in TAGS if key(tag, "count") in keys}
 
+    def _notice_appears(self) -> bool:
+        """Without a restart, a host notices a loss only at its next look, within a minute."""
+        stopwatch = Stopwatch(self.lab)
+        while not (copies := self.status()["kept"]) and stopwatch.seconds() < _PATIENCE_S:
+            time.sleep(3)
+        return bool(copies)
+
     def judge(self, since: float, *, may_keep: bool = False) -> str:
         """Also owes the writes after ``since``. Returns how the last of the owed writes came back."""
         self.wait_for_writes()
@@ -219,7 +226,7 @@ class Night:
         owed = self.owed | self.stored | self.writes(since)
         if not (missing := self.application.missing(owed)):
             return "done"
-        if may_keep and self.status()["kept"]:
+        if may_keep and self._notice_appears():
             self.computer.run("kept", "restore", "--all", "--yes")
             if not (missing := self.application.missing(missing)):
                 return "kept"

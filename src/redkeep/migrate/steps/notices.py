@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from redkeep.hosts.keptcopies import read_kept
+from redkeep.hosts.keptcopies import read_kept, record_now
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
 from redkeep.migrate.sides import Sides
@@ -37,7 +37,7 @@ async def end_false_notices(sides: Sides) -> None:
         await wait_for(tr("the replicas to connect"), have_synced, stalled_after=_SYNC_SECONDS)
         for name in dict.fromkeys(node.host for node in nodes):
             host = fleet.hosts[name]
-            await host.run(shlex.quote(layout.keep), timeout=120.0, check=False)
+            await record_now(host, layout.keep)
             copies = possible_losses(await read_kept(host, layout.base, layout.user))
             if marks := [
                 f"{copy.path}/seen" for copy in copies if copy.id not in earlier and not copy.problem
