@@ -54,42 +54,38 @@ def meminfo(total, used):
 
 
 @contextmanager
+def _in_background(work):
+    ended = threading.Event()
+    thread = threading.Thread(target=work, args=[ended], daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
 def reporting_memory(machines):
     """Keeps each host's /proc/meminfo equal to what its control group uses."""
-    ended = threading.Event()
 
-    def report():
+    def report(ended):
         while not ended.wait(0.1):
             for machine in machines:
                 with suppress(OSError):  # the host is off
                     machine.write_meminfo()
 
-    thread = threading.Thread(target=report, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
+    return _in_background(report)
 
 
-@contextmanager
 def stalling_disks(machines):
     """Stalls one disk after another at random times, as other customers of a cloud do."""
-    ended = threading.Event()
 
-    def stall():
+    def stall(ended):
         while not ended.wait(random.uniform(0, 2 * _STALL_EVERY_S / len(machines))):
             with suppress(LabError):  # the host is off
                 random.choice(machines).stall_disk()
 
-    thread = threading.Thread(target=stall, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
+    return _in_background(stall)
 
 
 #: The MemTotal of a virtual machine with 1 GB.

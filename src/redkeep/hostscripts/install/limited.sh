@@ -5,5 +5,5 @@
 available_kb=$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)
 if [ -n "$available_kb" ]; then
     # shellcheck disable=SC3045 # dash, bash and BusyBox have -d
-    ulimit -d $((available_kb > 327680 ? available_kb - 65536 : 262144)) 2>/dev/null || true
+    ulimit -d $((available_kb > 327680 ? available_kb - 65536 : 262144)) 2>/dev/null || true # a lower hard limit stays
 fi
