@@ -24,7 +24,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    text = "replicas: 0\npersistence: rdb+aof\naccept_risk: true\n"
+    text = "replicas: 0\npersistence: rdb+aof\naccept_risk: true\nsettings: {stop-writes-on-bgsave-error: 'yes'}\n"
     yield from deployed(tmp_path_factory.mktemp("causes"), available()[-1], "standalone", 1, text)
 
 

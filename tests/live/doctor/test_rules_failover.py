@@ -6,6 +6,7 @@ import signal
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -199,6 +200,21 @@ def test_lag_of_a_frozen_replica_is_reported(any_binary: Binary, tmp_path: Path)
         assert f"4.0 MiB behind 127.0.0.1:{primary.port}" in finding.evidence
         assert finding.commands[0].endswith("SLOWLOG GET 10")
         until(lambda: not doctor(primary).of("replication-lag"))
+
+
+def test_lag_under_writes_names_the_bandwidth_that_they_need(binary, tmp_path):
+    with replicated(binary, tmp_path) as (primary, replica), ThreadPoolExecutor() as pool:
+        client = primary.client()
+        replica.process.send_signal(signal.SIGSTOP)
+        try:
+            client.set("key", bytes(40 * 1024**2))
+            until(lambda: client.info("replication")["slave0"]["lag"] >= 2)
+            report = pool.submit(doctor, primary)
+            while not wait([report], 0.02).done:
+                client.set("key", bytes(20_000))
+        finally:
+            replica.process.send_signal(signal.SIGCONT)
+        assert "Mbit/s for each replica" in report.result().only("replication-lag").fix
 
 
 def test_no_eligible_replica_if_all_have_priority_zero(binary: Binary, tmp_path: Path) -> None:

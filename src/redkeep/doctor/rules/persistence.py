@@ -40,16 +40,20 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
         consequence = tr("Applications notice nothing until the next restart.")
         if refusing:
             consequence = tr("Writes are refused until saving works again (MISCONF).")
+        why = tr(
+            "Newer writes are only in memory, and are lost if the server stops. {consequence}",
+            consequence=consequence,
+        )
+        only_snapshot = failed_saves(view) == ["rdb_last_bgsave_status"] and not _full_disk(node)
+        if only_snapshot and not refusing and view.info.get("aof_enabled") == "1":
+            why = tr("Only the append-only file gets newer writes, and the same cause can break that too.")
         if not _full_disk(node) and (reason := _failure_reason(node)):
             failed.append(tr("its log says: {reason}", reason=reason))
         yield FindingDraft(
             node.name,
             "; ".join(failed),
             (refusing and _failover_fix(checkup, node, view)) or _persistence_fix(checkup, node),
-            why=tr(
-                "Newer writes are only in memory, and are lost if the server stops. {consequence}",
-                consequence=consequence,
-            ),
+            why=why,
         )
 
 

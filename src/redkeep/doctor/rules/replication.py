@@ -167,6 +167,10 @@ _SILENT_S = 2
 _ALLOWED_LAG_S = 3
 
 
+#: What each of two replicas gets of the thinnest link that the clouds sell.
+_THIN_LINK_MBIT = 0.5
+
+
 @rule("replication-lag", "warning")
 def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
@@ -195,8 +199,16 @@ def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
                     offset=line.offset,
                     primary_offset=view.offset,
                 ),
-                fix,
+                (*_needed_bandwidth(rate), *fix),
             )
+
+
+def _needed_bandwidth(bytes_per_second: float) -> Iterator[str]:
+    if (mbit := bytes_per_second * 8 / 1e6) >= _THIN_LINK_MBIT:
+        yield tr(
+            "the writes need {mbit:.1f} Mbit/s for each replica. If the link has less, write less or raise its bandwidth",
+            mbit=mbit,
+        )
 
 
 def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node | None) -> int:

@@ -134,6 +134,8 @@ def _compare(sides: Sides, old: Mapping[str, str], new: Mapping[str, str]) -> It
         path = path_of(name)
         if name == "databases" and sides.into_cluster:
             continue  # compatibility.py warns if applications use SELECT
+        if name == "stop-writes-on-bgsave-error" and before == "yes" and spec.aof:
+            continue  # writes still fail if they cannot be stored
         if name == "maxmemory-policy" and before not in get_args(Eviction):
             path = ()
         if name == "min-replicas-to-write" and int(before) > spec.replicas:

@@ -31,6 +31,7 @@ from redkeep.planning.hostfiles.quoting import quote
 
 #: Save a snapshot after 1 change in an hour, 100 in five minutes, or 10,000 in one minute: the default since Redis 7.0.
 SAVE_POINTS = "3600 1 300 100 60 10000"
+_IGNORE_DISK_ERRORS = "replica-ignore-disk-write-errors"
 
 #: Some cloud networks drop idle connections in less than 300 s, the default of Redis and Valkey.
 TCP_KEEPALIVE_SECONDS = 60
@@ -124,6 +125,11 @@ def server_settings(
     }
     if spec.aof and engine.supports(Capability.MULTIPART_AOF):
         settings["aof-timestamp-enabled"] = "yes"  # needed for redkeep restore --at
+    # The kernel kills a saving child when memory runs out. That must not stop writes which another file has.
+    if spec.rdb and spec.aof:
+        settings["stop-writes-on-bgsave-error"] = "no"
+    elif spec.rdb and _IGNORE_DISK_ERRORS in defaults_of(engine):
+        settings[_IGNORE_DISK_ERRORS] = "yes"  # or a replica exits at its primary's next write
     if engine.supports(Capability.SANITIZE):
         # The application may run RESTORE, and without this check a forged value could crash the server or run code.
         settings["sanitize-dump-payload"] = "clients"
