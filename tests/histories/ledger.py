@@ -25,6 +25,7 @@ class _Era:
     began: float
     inherited: frozenset[int]
     ended: float = math.inf
+    is_known: bool = True
 
 
 class Ledger:
@@ -58,6 +59,8 @@ class Ledger:
         acknowledged = self.all()
         states = [
             era.inherited | {n for n, a in acknowledged.items() if a.sent >= era.began and a.at <= first}
+            if era.is_known
+            else frozenset()
             for era in self._eras
             if era.began <= last and first <= era.ended
         ]
@@ -74,6 +77,6 @@ class Ledger:
         """All data was replaced on purpose, between ``began`` and now. Nothing is certain about that period."""
         now = time.time()
         self._eras[-1].ended = began
-        self._eras += [_Era(began, frozenset(), now), _Era(now, frozenset(numbers))]
+        self._eras += [_Era(began, frozenset(), now, is_known=False), _Era(now, frozenset(numbers))]
         self.arriving = None
         self.confirmed = set()

@@ -231,3 +231,12 @@ def test_age_of_the_backup_is_compared_with_the_content_of_the_files(world, tmp_
         assert broken_rule(ages.judge, world, lambda: base, output(text)) == "false-age"
         assert not broken_rule(ages.judge, world, lambda: base | commands, output(text))
     assert not broken_rule(ages.judge, world, lambda: base, output("writes backed up 4 minutes ago"))
+
+
+def test_no_write_is_certain_while_the_data_was_being_replaced():
+    ledger, began = Ledger(), time.time() - 1
+    ledger.acknowledge(1, time.time(), None)
+    during = time.time()
+    time.sleep(0.01)
+    ledger.replace_data([2], began)
+    assert ledger.certain_between(during, during) == set()

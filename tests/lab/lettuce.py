@@ -35,7 +35,7 @@ def lettuce(
     with (folder / "acknowledged").open("w") as acknowledged, (folder / "errors").open("w") as errors:
         process = lab.popen([*java, main, *arguments], host, stdout=acknowledged, stderr=errors)
         try:
-            eventually(lambda: (folder / "acknowledged").read_text().splitlines()[100], 60)
+            eventually(lambda: (folder / "acknowledged").read_text().splitlines()[100])
             yield folder / "acknowledged"
         finally:
             process.kill()
