@@ -174,9 +174,9 @@ def probe_slots(current: Sequence[Shard], plan: Plan) -> list[int]:
     chosen: dict[int, None] = {}
     for step in plan:
         if step.action == "move-slots":
-            moved = in_ranges(step.args["slots"])
+            moved = set(in_ranges(step.args["slots"]))
             staying = [slot for slot in slots_of.get(step.node, ()) if slot not in moved]
-            chosen |= dict.fromkeys((moved[0], *staying[:1]))
+            chosen |= dict.fromkeys((min(moved), *staying[:1]))
     return list(chosen)[:_PROBE_SLOTS]
 
 
