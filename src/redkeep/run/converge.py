@@ -85,6 +85,7 @@ async def converge(
         emit(StepDone(step, seconds, status))
 
     current, previous_ids, runs = first, frozenset[str](), Counter[str]()
+    moves: set[str] = set()
     while current.plan:
         stage = current.plan.stages[0]
         steps = stage.steps[:1] if stage.name in ONE_BY_ONE else stage.steps
@@ -108,4 +109,7 @@ async def converge(
         runs.update(ids)
         if stage.name in ("relink", "tls"):  # each part of that change has the same steps
             runs.clear()
+        elif stage.name == "move":  # a lower ``maxmemory: auto`` has waited for it
+            moves |= ids
+            runs = Counter({i: count for i, count in runs.items() if i in moves})
         current = await observe(stage.name)

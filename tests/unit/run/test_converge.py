@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -213,3 +214,17 @@ async def test_cancelled_run_reports_its_running_steps_as_failed() -> None:
     with pytest.raises(asyncio.CancelledError):
         await task
     assert [(d.step.node, d.status) for d in deployment.results] == [("a", "failed")]
+
+
+@pytest.mark.parametrize("moves", [1, 3])
+async def test_a_move_makes_earlier_steps_due_again_but_not_itself(moves):
+    files = step("settings", "a")
+    steps = [files, step("start", "b"), files, *[step("move", "c"), files] * moves]
+
+    async def plan_next(_):
+        deployment.pending += steps[len(deployment.started) :][:1]
+
+    deployment = FakeDeployment(files, effects=dict.fromkeys("abc", plan_next))
+    with pytest.raises(StuckError, match="c is missing") if moves == 3 else nullcontext():
+        await deployment.run()
+    assert deployment.started[:5] == list("abaca")
