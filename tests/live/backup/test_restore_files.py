@@ -114,7 +114,8 @@ def test_every_kind_of_key_comes_back_through_a_file(build, mode, count, persist
 
 @pytest.mark.parametrize("persistence", ["rdb", "rdb+aof"])
 def test_all_servers_crash_just_after_the_restore(persistence, tmp_path):
-    with deployed(tmp_path, VALKEY, "standalone", 2, f"replicas: 1\npersistence: {persistence}\n") as site:
+    text = f"replicas: 1\npersistence: {persistence}\n" + "appendfsync: always\n" * ("aof" in persistence)
+    with deployed(tmp_path, VALKEY, "standalone", 2, text) as site:
         client, servers = with_ballast(site), [site.admin(port) for port in site.servers]
         until(lambda: sum(sizes_of(site).values()) == 4)
         backup = site.run("backup", "now", "--json").ok().json["id"]
@@ -133,7 +134,7 @@ def test_all_servers_crash_just_after_the_restore(persistence, tmp_path):
         for server in servers:  # as the timer does
             data = Path(server.config_get("dir")["dir"])
             subprocess.run([data.parents[1] / "bin/keep", data.parent], check=True)
-        # Without an append-only file, a crash might always have lost writes.
+        # Unless every write is synced, a crash might have lost some.
         assert persistence == "rdb" or not site.run("status", "--json").json["kept"]
 
 
