@@ -137,3 +137,40 @@ def test_promotion_of_a_stale_copy_names_its_age_and_the_newer_store(lab_factory
     second = re.search(r"store can be newer.* restore --at (\S+)", said)[1]
     poor.run("restore", "--at", second, "--yes").ok()
     assert poor.ask(replica, "GET", "only-in-the-store") == "1"
+
+
+def test_a_primary_that_was_replaced_behind_a_cut_survives_alone(lab_factory, tmp_path):
+    lab = lab_factory(["b11", "a12", "a13"], shared="/mnt/backups")
+    text = "mode: cluster\nreplicas: 1\naccept_risk: true\nbackup: {to: /mnt/backups, every: 1h}"
+    poor = Poor(lab, tmp_path, text, 0.1)
+    nodes = poor.site.wait_ok()["nodes"]
+    old, new = next((n["primary"], n["name"]) for n in nodes if (n["primary"] or "").startswith("b11"))
+    key = poor.ask(old, "RANDOMKEY")
+
+    def timers():
+        command = "/var/lib/redkeep/shop/bin/backup writes"
+        with ThreadPoolExecutor() as pool:
+            list(
+                pool.map(
+                    lambda host: lab.exec(host, f"{command}; {command}", check=False, timeout=300), lab.hosts
+                )
+            )
+
+    timers()
+    lab.network.cut_clouds()
+    until(lambda: poor.info(new)["role"] == "master", seconds=120)
+    poor.ask(new, "SET", key, "only in the store")
+    time.sleep(25)  # until a primary uploads in place of its silent replica
+    timers()
+    for host in ("a12", "a13"):
+        lab.power_cut(host)
+    for host in ("a12", "a13"):
+        lab.reinstall(host)
+    lab.network.heal_clouds()
+    poor.site.trust_keys()
+    said = poor.said("apply", "--lost", "a12", "--lost", "a13", "--yes", "--applications-ready")
+    assert re.search(rf"primary {old} survives, with \d+ keys. The backup store can be newer", said)
+    (second,) = set(re.findall(r"restore --at (\S+)", said))
+    timers()
+    poor.run("restore", "--at", second, "--yes").ok()
+    assert poor.ask(old, "GET", key) == "only in the store"

@@ -24,6 +24,7 @@ def own_periods(chain: Chain, chains: Sequence[Chain]) -> Iterator[Chain]:
     # Receipts of releases have no times of the fork. But a restart shows in an overlap with the server's earlier chain.
     overlapping = [c.until + 1 for c in earlier if c in same_base or c.until > chain.since + _OVERLAP_SECONDS]
     live = int(chain.receipt.get("live", max(overlapping, default=0)))
+    live = max(live, int(chain.receipt.get("rejoined", 0)))
     lost = [(int(first), int(last)) for first, last in chain.receipt.get("lost", ())]
     if not lost and any(
         c.pieces and chain.pieces and chain.pieces[0][0] < c.pieces[-1][0] for c in same_base

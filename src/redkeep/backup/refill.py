@@ -44,9 +44,20 @@ async def look(deployment: Session, state: State, refills: Sequence[Refill]) -> 
         with suppress(RedkeepError):  # ``fetch`` reports it
             me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))
             catalog = await read_catalog(script_on(deployment, host, _LOOK_TIMEOUT_S), me, needs_chains=True)
-            sources = {each.node.shard: _newest(deployment, state, catalog, each) for each in refills}
-            return {shard: source.second if source else 0 for shard, source in sources.items()}
+            return {each.node.shard: _stored_until(deployment, state, catalog, each) for each in refills}
     return {}
+
+
+def _stored_until(deployment: Session, state: State, catalog: Catalog, refill: Refill) -> int:
+    """For a running primary of a Cluster, only the writes count that absent servers have stored."""
+    view = state.observed.views.get(refill.node.name)
+    if not (view and view.cluster and view.cluster.me.slots):
+        source = _newest(deployment, state, catalog, refill)
+        return source.second if source else 0
+    slots = frozenset(in_ranges(refill.slots))
+    present = tuple("." + name.replace(":", "-") for name in state.observed.views)
+    chains = (c for c in catalog.history[0].chains if not f".{c.name}".endswith(present))
+    return max((chain.until for chain in chains if chain.slots == slots), default=0)
 
 
 async def fetch(deployment: Session, state: State, context: Context, refill: Refill) -> int:

@@ -31,7 +31,7 @@ from redkeep.run.waiting import Pending, wait_for
 from redkeep.state.journal import Journal
 from redkeep.wire.client import Client
 from redkeep.wire.nodeview import observe
-from redkeep.wire.replies import text
+from redkeep.wire.replies import pong_times, text
 
 #: Maximum time for a repair to take effect.
 _EFFECT_TIMEOUT_S = 45.0
@@ -187,10 +187,9 @@ async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) 
 
 async def _last_pong(context: RepairContext, name: str, node_id: str) -> int:
     """Returns when the node with this name last got a pong from that with the ID, or 0."""
-    with contextlib.suppress(WireError, ValueError, IndexError):
+    with contextlib.suppress(WireError, ValueError):
         async with _connect(context, context.inputs.checkup.by_name[name]) as client:
-            lines = text(await client.call("CLUSTER", "NODES")).splitlines()
-            return next((int(line.split()[5]) for line in lines if line.startswith(node_id)), 0)
+            return pong_times(await client.call("CLUSTER", "NODES")).get(node_id, 0)
     return 0
 
 

@@ -13,6 +13,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.recovery import complete_until
 from redkeep.planning.refill import Refill
 from redkeep.run.session import Session
+from redkeep.wire import replies
 
 #: Returns shard -> the Unix time up to which the store has its data; 0 for none. Empty if no host can read the store.
 Look = Callable[[Session, State, Sequence[Refill]], Awaitable[Mapping[int, int]]]
@@ -21,25 +22,34 @@ Look = Callable[[Session, State, Sequence[Refill]], Awaitable[Mapping[int, int]]
 async def newer_in_store(
     look: Look, deployment: Session, state: State, copies: Sequence[DesiredNode]
 ) -> dict[int, str]:
-    """Returns shard -> a sentence, unless its copy is known to have all that the store has."""
-    if not (copies and deployment.spec.backup):
+    """Returns shard -> a sentence, unless its copy is known to have all that the store has.
+
+    Also judges the surviving primaries of a Cluster: behind a cut, the lost hosts can have replaced them.
+    """
+    if not deployment.spec.backup:
         return {}
-    stored = await look(deployment, state, [Refill(node, _slots(state, node)) for node in copies])
-    lines = {}
-    # One second for all shards. Beyond the end of its old primary's writes, a shard would get the copy's keys again.
-    common = min(
-        (
-            stored[n.shard]
-            for n in copies
-            if stored.get(n.shard, 0) > (complete_until(state.observed, n) or 0)
-        ),
-        default=0,
+    known = {node.name: complete_until(state.observed, node) or 0 for node in copies}
+    others = [node for node in state.desired.all_servers if all(node.shard != copy.shard for copy in copies)]
+    known |= {
+        node.name: second for node in others if (second := await _unreplaced_until(deployment, state, node))
+    }
+    if not known:
+        return {}
+    judged = [state.desired.node(name) for name in known]
+    running = {node.shard for node in others if node.name in state.observed.views}
+    gone = {node.shard: node for node in others if node.shard not in running and _slots(state, node)}
+    stored = await look(
+        deployment, state, [Refill(node, _slots(state, node)) for node in (*judged, *gone.values())]
     )
-    for node in copies:
-        second, own = stored.get(node.shard), complete_until(state.observed, node)
-        if second is None:
+    stale = [node.shard for node in judged if stored.get(node.shard, 0) > known[node.name]]
+    # One second for all shards. Beyond the end of its old primary's writes, a shard would get the copy's keys again.
+    common = min(filter(None, map(stored.get, (*stale, *gone))), default=0)
+    lines = {}
+    for node in judged:
+        own = complete_until(state.observed, node)
+        if node.shard not in stored and node in copies:
             lines[node.shard] = tr("The backup store cannot be read now, and might be newer")
-        elif second > (own or 0):
+        elif node.shard in stale:
             lines[node.shard] = tr(
                 "The backup store can be newer: it has the writes up to {stored}, and {node} is {known}. To use the "
                 "store, keep the applications stopped, and afterwards set all keys to that time: {restore}",
@@ -51,6 +61,25 @@ async def newer_in_store(
                 restore=Run("restore", "--at", iso_time(common)).conditional,
             )
     return lines
+
+
+async def _unreplaced_until(deployment: Session, state: State, node: DesiredNode) -> int:
+    """For a Cluster's primary that misses servers of its shard, returns the first second of a failover to them; else 0."""
+    view = state.observed.views.get(node.name)
+    if not (view and view.cluster and view.cluster.me.slots):
+        return 0
+    members = {n.announced: n.name for n in state.desired.all_servers if n.shard == node.shard}
+    absent = [
+        entry.id
+        for entry in view.cluster.nodes
+        if entry.address in members or entry.primary_id == view.cluster.my_id
+        if members.get(entry.address) not in state.observed.views
+    ]
+    if not absent:
+        return 0
+    pongs = replies.pong_times(await deployment.fleet.call(node, "CLUSTER", "NODES"))
+    last = max(pongs.get(node_id, 0) for node_id in absent)
+    return last and (last + deployment.spec.timing.detection_ms) // 1000
 
 
 def _slots(state: State, node: DesiredNode) -> tuple[SlotRange, ...]:

@@ -125,6 +125,13 @@ def cluster_node(line: str) -> ClusterNode:
     )
 
 
+def pong_times(nodes: object) -> dict[str, int]:
+    """Returns node ID -> the Unix time of its last pong in ms, or 0, from the reply to CLUSTER NODES."""
+    return {
+        words[0]: integer(words[5]) for words in map(str.split, text(nodes).splitlines()) if len(words) > 5
+    }
+
+
 #: The PING and PONG times in a line of CLUSTER NODES. They are replaced with 0, so that ``cluster_node`` can use its cache.
 _TIMES = re.compile(r" \d+ \d+ (?=\d+ (?:dis)?connected)")
 

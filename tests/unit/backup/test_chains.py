@@ -81,7 +81,12 @@ def test_commands_are_cut_at_a_second_and_not_in_a_value(tmp_path: Path) -> None
 
 def test_a_chain_that_forked_later_does_not_change_a_stored_second() -> None:
     first = stored_chain("a-1", "20261224-100000", 100, "0-50-200")
-    for name, fields in (("a-1", {"live": 250}), ("b-1", {"live": 250}), ("a-1", {})):
+    for name, fields in (
+        ("a-1", {"live": 250}),
+        ("b-1", {"live": 250}),
+        ("a-1", {}),
+        ("b-1", {"live": 90, "rejoined": 250}),
+    ):
         both = first + stored_chain(name, "20261224-110000", 100, "0-90-300", **fields)
         assert chains_used(both, 200) == ["20261224-100000"]
         assert chains_used(both, 220) == chains_used(both, 260) == ["20261224-110000"]

@@ -8,6 +8,7 @@
 #   START-END-UNTIL.aof.gz    one piece per minute: bytes START to END of the commands, with all writes up to Unix time UNTIL
 #   proof.json                written after prove_chain has verified the chain
 #   limit.json                written if the host's clock was set back (see clock_ahead)
+#   rejoined.json             written if the server was cut off after the base (fork.sh)
 #   flushes.json              the seconds of FLUSHALL and FLUSHDB among the commands (flushes.sh)
 #
 # The server deletes its files after writing a new base; hard links in backup/chain-PORT keep them until they are
@@ -60,6 +61,7 @@ after_move() {
 # Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info primary nodes='' duty goal manifest base since ahead
+    local has_contact=true
     if [ -e "$node/data/gate.resumes" ]; then return 0; fi # it is about to write a new base (resume/common.sh)
     open_node "$node"
     folder=$BASE/backup/chain-$PORT
@@ -75,7 +77,10 @@ upload_writes() {
     note_restart "$node/data" "$folder" "$info" "$now"
     slots=$(shard_slots "$nodes")
     note_slots "$folder" "$slots"
-    duty=$(duty "$folder" "$info" "$primary" "$nodes" "$now") || exit
+    duty=$(duty "$folder" "$info" "$primary" "$nodes" "$now") || duty=
+    if [ -z "$duty" ] || [ -z "$slots" ] || ! read_field role "$primary"; then has_contact=false; fi
+    note_contact "$folder" "$now" $has_contact
+    if [ -z "$duty" ]; then exit 1; fi
     if [ "$duty" = finish ] && { [ -z "$slots" ] || [ ! -e "$folder/id" ] || field_is master_link_status down "$info"; }; then
         duty=nothing
     fi
@@ -221,6 +226,7 @@ upload_commands() {
         echo "${BEHIND#* }" >"$folder/behind"
     fi
     chain=chains/$name/$(<"$folder/id")
+    store_rejoined "$folder"
     piece=$start-$total-$until.aof.gz
     commands_between "$folder" "$start" "$total" | gzip -1 | upload "$chain/$piece" $((total - start))
     case ${PIPESTATUS[*]} in

@@ -21,3 +21,25 @@ fork_fields() {
     done
     printf '"live": %d, "lost": [%s], "unwritten": [%s]' "$live" "$lost" "$(unwritten_periods "$5" "$since" | paste -sd ,)"
 }
+
+# note_contact FOLDER NOW true|false: whether the server has its primary, and a majority confirms that. While it is cut
+# off, another server can accept and store writes. The file "rejoined" gets the end of the last such period.
+note_contact() {
+    if ! $3; then
+        true >"$1/cut-off"
+    elif [ -e "$1/cut-off" ]; then
+        echo "$2" >"$1/rejoined" && rm -f "$1"/{cut-off,rejoined-stored}
+    fi
+}
+
+# store_rejoined FOLDER: tells the store before the chain claims the seconds of that period.
+store_rejoined() {
+    local second id since=0
+    if [ ! -s "$1/rejoined" ]; then return; fi
+    second=$(<"$1/rejoined") id=$(<"$1/id")
+    if [ -s "$1/since" ]; then since=$(<"$1/since"); fi
+    if [ "$second" -le "$since" ] || [[ -e $1/rejoined-stored && $(<"$1/rejoined-stored") == "$id" ]]; then return; fi
+    printf '{"name": "%s", "chain": "%s", "rejoined": %d, "version": 1}\n' "$name" "$id" "$second" >"$TEMP/rejoined"
+    store_file "$TEMP/rejoined" "chains/$name/$id/rejoined.json" || store_failed
+    echo "$id" >"$1/rejoined-stored"
+}
