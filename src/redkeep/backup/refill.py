@@ -24,6 +24,8 @@ from redkeep.run.session import Session
 
 #: A slow store must not delay the promotion of the surviving copies by more than this number of seconds.
 _LOOK_TIMEOUT_S = 20.0
+#: A snapshot can be this many seconds newer than the last upload of writes, but ``restore --at`` needs those.
+_SNAPSHOT_LEAD_S = 90
 
 
 class _Source(Value):
@@ -33,7 +35,9 @@ class _Source(Value):
     words: tuple[str, ...]
 
 
-async def look(deployment: Session, state: State, refills: Sequence[Refill]) -> Mapping[int, int]:
+async def look(
+    deployment: Session, state: State, refills: Sequence[Refill], for_restore: bool
+) -> Mapping[int, int]:
     """Reads the store through a host that has the script. Changes nothing."""
     hosts = [
         n
@@ -44,20 +48,25 @@ async def look(deployment: Session, state: State, refills: Sequence[Refill]) -> 
         with suppress(RedkeepError):  # ``fetch`` reports it
             me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))
             catalog = await read_catalog(script_on(deployment, host, _LOOK_TIMEOUT_S), me, needs_chains=True)
-            return {each.node.shard: _stored_until(deployment, state, catalog, each) for each in refills}
+            ends = {}
+            for each in refills:
+                source = _newest(deployment, state, catalog, each)
+                second = source.second if source else 0
+                ends[each.node.shard] = (
+                    _second_to_restore(state, catalog, each, second) if for_restore else second
+                )
+            return ends
     return {}
 
 
-def _stored_until(deployment: Session, state: State, catalog: Catalog, refill: Refill) -> int:
+def _second_to_restore(state: State, catalog: Catalog, refill: Refill, newest: int) -> int:
     """For a running primary of a Cluster, only the writes count that absent servers have stored."""
-    view = state.observed.views.get(refill.node.name)
-    if not (view and view.cluster and view.cluster.me.slots):
-        source = _newest(deployment, state, catalog, refill)
-        return source.second if source else 0
-    slots = frozenset(in_ranges(refill.slots))
-    present = tuple("." + name.replace(":", "-") for name in state.observed.views)
-    chains = (c for c in catalog.history[0].chains if not f".{c.name}".endswith(present))
-    return max((chain.until for chain in chains if chain.slots == slots), default=0)
+    slots, view = frozenset(in_ranges(refill.slots)), state.observed.views.get(refill.node.name)
+    chains = [chain for chain in catalog.history[0].chains if chain.slots == slots]
+    if view and view.cluster and view.cluster.me.slots:
+        present = tuple("." + name.replace(":", "-") for name in state.observed.views)
+        return max((c.until for c in chains if not f".{c.name}".endswith(present)), default=0)
+    return max((c.until for c in chains if c.until > newest - _SNAPSHOT_LEAD_S), default=newest)
 
 
 async def fetch(deployment: Session, state: State, context: Context, refill: Refill) -> int:

@@ -16,7 +16,8 @@ from redkeep.run.session import Session
 from redkeep.wire import replies
 
 #: Returns shard -> the Unix time up to which the store has its data; 0 for none. Empty if no host can read the store.
-Look = Callable[[Session, State, Sequence[Refill]], Awaitable[Mapping[int, int]]]
+#: The last argument asks for a second for ``restore --at``.
+Look = Callable[[Session, State, Sequence[Refill], bool], Awaitable[Mapping[int, int]]]
 
 
 async def newer_in_store(
@@ -39,7 +40,7 @@ async def newer_in_store(
     running = {node.shard for node in others if node.name in state.observed.views}
     gone = {node.shard: node for node in others if node.shard not in running and _slots(state, node)}
     stored = await look(
-        deployment, state, [Refill(node, _slots(state, node)) for node in (*judged, *gone.values())]
+        deployment, state, [Refill(node, _slots(state, node)) for node in (*judged, *gone.values())], True
     )
     stale = [node.shard for node in judged if stored.get(node.shard, 0) > known[node.name]]
     # One second for all shards. Beyond the end of its old primary's writes, a shard would get the copy's keys again.

@@ -47,7 +47,7 @@ class Store:
         waiting = [each for each in refilled.values() if not each.is_marked]
         self._seconds = dict.fromkeys((each.node.shard for each in waiting), 0)
         if waiting and deployment.spec.backup:
-            self._seconds = dict(await self.look(deployment, state, waiting))
+            self._seconds = dict(await self.look(deployment, state, waiting, False))
         members = {node.shard: node for node in state.desired.servers}
         copies = (
             _successor(state, n, promoted.get(shard)) for shard, n in members.items() if shard not in refilled
