@@ -147,21 +147,16 @@ def test_a_primary_that_was_replaced_behind_a_cut_survives_alone(lab_factory, tm
     old, new = next((n["primary"], n["name"]) for n in nodes if (n["primary"] or "").startswith("b11"))
     key = poor.ask(old, "RANDOMKEY")
 
-    def timers():
-        command = "/var/lib/redkeep/shop/bin/backup writes"
-        with ThreadPoolExecutor() as pool:
-            list(
-                pool.map(
-                    lambda host: lab.exec(host, f"{command}; {command}", check=False, timeout=300), lab.hosts
-                )
-            )
+    def timers(hosts=lab.hosts):
+        for host in [*hosts] * 2:  # a new source uploads at its second run
+            lab.exec(host, "/var/lib/redkeep/shop/bin/backup writes", check=False, timeout=300)
 
     timers()
     lab.network.cut_clouds()
     until(lambda: poor.info(new)["role"] == "master", seconds=120)
     poor.ask(new, "SET", key, "only in the store")
     time.sleep(25)  # until a primary uploads in place of its silent replica
-    timers()
+    timers(["a12", "a13"])
     for host in ("a12", "a13"):
         lab.power_cut(host)
     for host in ("a12", "a13"):
