@@ -48,7 +48,7 @@ async def newer_in_store(
     lines = {}
     for node in judged:
         own = complete_until(state.observed, node)
-        if node.shard not in stored and node in copies:
+        if node.shard not in stored:
             lines[node.shard] = tr("The backup store cannot be read now, and might be newer")
         elif node.shard in stale:
             lines[node.shard] = tr(
