@@ -103,6 +103,7 @@ alerts:
   to: [{env: SHOP_ALERTS}]
   heartbeat: {env: SHOP_HEARTBEAT}   # URL of a monitoring service, requested every minute while the watch runs
   language: en                       # en | zh
+  from: hosts                        # the hosts send alerts themselves. Default: only redkeep watch sends them
 
 # auto: TLS is on if traffic uses public addresses at the first apply, and the server supports it. Later it can only be turned on.
 tls: auto                         # auto | true | false | both (on the way from false to true)

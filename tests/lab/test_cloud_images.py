@@ -43,6 +43,8 @@ def test_init_apply_crash_switchover_backup_and_reboot(
         screen.answer("Hosts:", " ".join(f"{host}={lab[host].ssh}" for host in HOSTS))
         screen.answer(r"Mode \[sentinel\]:", "")
         screen.answer(r"Applications \[private\]:", lab[NEIGHBOUR].private)
+        screen.answer("Backup store .*?:", "")
+        screen.answer("Recipient .*?:", "")
         assert screen.finish() == 0, screen.text
     assert not any(line.startswith("engine:") for line in run.file.read_text().splitlines())
     with at_terminal(run, "apply") as screen:

@@ -15,7 +15,6 @@ import pytest
 
 from redkeep.cli import commandline
 from redkeep.cli.translatedhelp import paragraphs
-from redkeep.model.deploymentfile.load import load
 
 pytestmark = pytest.mark.quick
 
@@ -131,20 +130,6 @@ def test_init_without_a_terminal_names_the_missing_options(tmp_path: Path) -> No
         "redkeep init",
         "redkeep init --mode sentinel --host root@10.0.0.1 --host root@10.0.0.2 ...",
     ]
-
-
-def test_init_prompts_at_a_terminal(tmp_path: Path) -> None:
-    """A prompt accepts an abbreviation, and is shown again after an invalid answer."""
-    keyboard, terminal = pty.openpty()
-    command = [sys.executable, "-c", COMMAND, "init"]
-    with subprocess.Popen(command, cwd=tmp_path, stdin=terminal, stderr=terminal, stdout=terminal) as process:
-        os.close(terminal)
-        os.write(keyboard, b"root@203.0.113.1 root@10.0.0.2 web3\n\nhere\npub\n198.51.100.2 198.51.100.3\n")
-        assert process.wait(60) == 0
-    os.close(keyboard)
-    spec = load((tmp_path / "redkeep.yaml").read_text())
-    assert (spec.mode, spec.clients) == ("sentinel", "public")
-    assert [h.public for h in spec.hosts] == ["203.0.113.1", "198.51.100.2", "198.51.100.3"]
 
 
 def test_schema_lists_the_required_keys(tmp_path: Path) -> None:

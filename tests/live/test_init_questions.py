@@ -1,33 +1,31 @@
-"""``redkeep init`` for few hosts, and its question about the applications."""
+"""``redkeep init`` at a terminal, and for few hosts."""
 
 from __future__ import annotations
 
-import os
-import pty
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from redkeep.model.deploymentfile.load import load
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets import entered
 from tests.cli import Redkeep
+from tests.terminal import at_terminal
 
 HOST = "root@203.0.113.1"
+SKIP = r"to skip\):|跳过）[:：]"
 
 
-def answered(folder: Path, typed: str, *options: str):
-    keyboard, terminal = pty.openpty()
-    command = [sys.executable, "-m", "redkeep", "init", *options]
-    with subprocess.Popen(command, cwd=folder, stdin=terminal, stderr=terminal, stdout=terminal) as process:
-        os.close(terminal)
-        os.write(keyboard, typed.encode())
-        try:
-            assert process.wait(60) == 0
-        finally:
-            process.kill()
-    os.close(keyboard)
-    return load((folder / "redkeep.yaml").read_text())
+def answered(folder: Path, typed: str, *options: str, skipped: int = 3):
+    with at_terminal(Redkeep(folder), "init", *options) as screen:
+        screen.press(typed)
+        for _ in range(skipped):
+            screen.answer(SKIP, "")
+        assert screen.finish() == 0, screen.text
+    assert not (folder / ".redkeep").exists()
+    spec = load((folder / "redkeep.yaml").read_text())
+    assert (spec.backup, spec.alerts) == (None, None)
+    return spec
 
 
 def test_cluster_on_one_server_is_offered(tmp_path: Path) -> None:
@@ -38,7 +36,7 @@ def test_cluster_on_one_server_is_offered(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("answer", "mode"), [("accept", "sentinel"), ("standalone", "standalone")])
 def test_either_answer_about_the_risk_leaves_a_file(tmp_path: Path, answer: str, mode: str) -> None:
-    spec = answered(tmp_path, f"{answer}\n", "--mode", "sentinel", "--host", HOST)
+    spec = answered(tmp_path, f"{answer}\n", "--mode", "sentinel", "--host", HOST, skipped=0)
     assert (spec.mode, spec.accept_risk) == (mode, answer == "accept" and ("one-host",))
 
 
@@ -54,3 +52,54 @@ def test_script_is_told_the_option_for_one_server(tmp_path: Path) -> None:
     run(*options, "--accept-risk", "--allow-from", "10.0.0.7", "--allow-from", "fd00::/64").ok()
     spec = load((tmp_path / "redkeep.yaml").read_text())
     assert (spec.clients, spec.allow_from, spec.sentinels) == ("private", ("10.0.0.7", "fd00::/64"), 3)
+
+
+def test_an_answer_can_be_abbreviated(tmp_path: Path) -> None:
+    spec = answered(
+        tmp_path, f"{HOST} root@10.0.0.2 web3\n\nhere\npub\n198.51.100.2 198.51.100.3\n", skipped=2
+    )
+    assert (spec.mode, spec.clients) == ("sentinel", "public")
+    assert [h.public for h in spec.hosts] == ["203.0.113.1", "198.51.100.2", "198.51.100.3"]
+
+
+@pytest.mark.quick("en")
+@pytest.mark.parametrize("language", ["en", "zh"])
+def test_store_and_recipient_are_pasted_from_consoles(tmp_path: Path, language: str) -> None:
+    run = Redkeep(tmp_path, environment={"REDKEEP_LANG": language})
+    with at_terminal(run, "init", "--host", HOST, "--name", "my-shop") as screen:
+        screen.press("\n\n")
+        screen.answer(SKIP, "backups")
+        screen.answer(SKIP, "cos://shop-125/redis")
+        screen.answer("ap-shanghai", "ap-beijing")
+        for wrong in ("hidden", "slack://hidden", "https://oapi.dingtalk.com/robot/hidden", "http://[hidden"):
+            screen.answer(SKIP, wrong)
+        screen.answer(SKIP, ' "https://oapi.dingtalk.com/robot/send?access_token=hidden1" ')
+        screen.answer("SEC.*?[:：]", "hidden")
+        screen.answer("SEC.*?[:：]", "SEChidden2")
+        screen.expect("DingTalk")
+        screen.answer(SKIP, "hidden")
+        screen.answer(SKIP, "https://ping.example/hidden3")
+        assert screen.finish() == 0, screen.text
+    assert "hidden" not in screen.text + run.file.read_text()
+    spec, state = load(run.file.read_text()), LocalState(run.file, "my-shop")
+    assert (spec.backup.to, spec.backup.every) == (
+        "s3:https://cos.ap-beijing.myqcloud.com/shop-125/redis",
+        3600,
+    )
+    assert (spec.alerts.from_hosts, spec.alerts.language) == (True, language)
+    assert [file.stat().st_mode & 0o777 for file in state.folder.iterdir()] == [0o600]
+    assert (spec.alerts.to[0].env, spec.alerts.heartbeat.env) == ("MY_SHOP_ALERTS", "MY_SHOP_HEARTBEAT")
+    assert entered.load(state) == {
+        "MY_SHOP_ALERTS": "dingtalk://SEChidden2@hidden1",
+        "MY_SHOP_HEARTBEAT": "https://ping.example/hidden3",
+    }
+    entered.forget(state)
+    assert entered.load(state) == {}
+
+
+def test_entered_secrets_are_not_a_deployment(tmp_path: Path) -> None:
+    run, commands = Redkeep(tmp_path), ("status", "url", "log")
+    run("init", "--host", "local", "--mode", "standalone").ok()
+    before = [run(command, "--json").stdout for command in commands]
+    entered.save(LocalState(run.file, "main"), {"MAIN_ALERTS": "json://127.0.0.1"})
+    assert [run(command, "--json").stdout for command in commands] == before

@@ -144,7 +144,7 @@ def read_password(file: Path | None) -> str:
         values = (os.environ.get(name, "").removesuffix("\r") for name in PASSWORD_VARIABLES)
         return next(filter(None, values), "")
     if str(file) == "-" and sys.stdin.isatty():
-        return _ask_password(tr("Password: "))
+        return ask_secret(tr("Password: "))
     from redkeep.model.typedtext import NotText, decode
 
     try:
@@ -183,10 +183,10 @@ def _adopted_password(spec: Spec, file: Path) -> str:
     password = read_password(None) or stored_password(spec, file)
     if password or not sys.stdin.isatty():
         return password
-    return _ask_password(tr("Password (press Enter for none): "))
+    return ask_secret(tr("Password (press Enter for none): "))
 
 
-def _ask_password(prompt: str) -> str:
+def ask_secret(prompt: str) -> str:
     import getpass
 
     while True:

@@ -136,6 +136,11 @@ def plain(text: str) -> str:
     return unquoted(text.strip(SPACES + INVISIBLE)).translate(_PLAIN).strip()
 
 
+def pasted(text: str) -> str:
+    """Removes the spaces and quotes that were copied together with an address. Changes nothing inside it."""
+    return text.strip(SPACES + INVISIBLE + "\r\n\"'`<>" + "".join((*QUOTES, *QUOTES.values())))
+
+
 def yes_or_no(text: str) -> bool | None:
     """Reads ``yes``, ``Off``, ``TRUE`` and the like. Returns ``None`` for other words."""
     return _YES_NO.get(plain(text).lower())

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Sequence
+from dataclasses import field
 from ipaddress import ip_address
 from pathlib import Path
 
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.messages import joined, tr
+from redkeep.messages.language import ENGLISH, language
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
@@ -19,6 +21,8 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import is_private
 from redkeep.model.typedtext import plain
 from redkeep.model.values import Value
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets import entered
 
 _HOST_KEYS = ("private", "public", "zone", "network", "fingerprint")
 #: Text that needs no quotes in a YAML flow mapping: a word or path, an IPv4 address, or a number with a unit.
@@ -42,6 +46,14 @@ class Answers(Value):
     allow_from: tuple[str, ...] = ()
     port: int | None = None
     accept_risk: bool = False
+    #: the value of ``backup.to``
+    store: str = ""
+    #: Secret URLs. The file has only the names of their variables.
+    recipient: str = field(default="", repr=False)
+    heartbeat: str = field(default="", repr=False)
+
+    def variable(self, suffix: str) -> str:
+        return f"{self.name.upper().replace('-', '_')}_{suffix}"
 
 
 def lacks_hosts(mode: str, hosts: Sequence[dict[str, str]]) -> bool:
@@ -106,7 +118,7 @@ def render(answers: Answers) -> str:
     limit = f"maxmemory: {scalar(answers.maxmemory)}\n" if answers.maxmemory else ""
     text = str.format(  # not Message.format: the YAML parser takes only a plain string
         translated(_TEMPLATE),
-        persistence="" if is_alone else translated(_PERSISTENCE_EXAMPLE),
+        persistence="" if is_alone or answers.store else translated(_PERSISTENCE_EXAMPLE),
         more="".join(f"{translated(line)}\n" for line in more),
         allow_from="" if answers.allow_from else translated(_ALLOW_FROM_EXAMPLE),
         name=scalar(answers.name),
@@ -115,7 +127,7 @@ def render(answers: Answers) -> str:
         maxmemory=translated(_AUTO_LIMIT) if answers.maxmemory == "auto" else limit,
         limit_example="" if limit else translated(_LIMIT_EXAMPLE),
         clients=scalar(answers.clients),
-        hosts=host_lines(hosts),
+        hosts="\n".join([host_lines(hosts), *map(translated, _backup_and_alert_lines(answers))]),
     )
     try:
         load(text, "redkeep.yaml")
@@ -127,6 +139,32 @@ def render(answers: Answers) -> str:
         where = f"redkeep init: {key}" if key else "redkeep init"
         raise UsageError(error.what, where=where, next=hint) from None
     return text
+
+
+def _backup_and_alert_lines(answers: Answers) -> list[str]:
+    lines = []
+    if answers.store:
+        lines += ["", "backup:", f"  to: {scalar(answers.store)}"]
+        lines += [tr("  every: 1h                 # a snapshot; new writes are stored every minute")]
+        if answers.store.startswith("s3:"):
+            lines += ["  environment: [AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]"]
+    if answers.recipient or answers.heartbeat:
+        lines += ["", "alerts:"]
+        if answers.recipient:
+            lines += [f"  to: [{{env: {answers.variable('ALERTS')}}}]"]
+        if answers.heartbeat:
+            lines += [f"  heartbeat: {{env: {answers.variable('HEARTBEAT')}}}"]
+        lines += ["  from: hosts"]
+        if language() != ENGLISH:
+            lines += ["  language: zh"]
+    return lines
+
+
+def keep_secrets(answers: Answers, file: Path) -> None:
+    """Keeps the entered URLs for ``apply``."""
+    urls = {"ALERTS": answers.recipient, "HEARTBEAT": answers.heartbeat}
+    if values := {answers.variable(suffix): url for suffix, url in urls.items() if url}:
+        entered.save(LocalState(file, answers.name), values)
 
 
 def require_new(file: Path) -> None:

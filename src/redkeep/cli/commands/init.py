@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,7 @@ from redkeep.model.advice import Run
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.targets import Access
+    from redkeep.usecases.init import Answers
 
 #: The words of the Chinese questions, as answers.
 _CHINESE_ANSWERS = {
@@ -50,6 +52,18 @@ _FEW_HOSTS = tr(
     "With {hosts}, sentinel and cluster run several nodes on one host. They survive the crash of a server process, "
     "but not the loss of that host. The file then says accept_risk: [one-host], "
     "and you can add hosts later without an outage."
+)
+_STORE_QUESTION = tr(
+    "Where should backups go? Paste a bucket's address from your cloud's console, or enter sftp:USER@HOST:/PATH, "
+    "or a directory that all hosts share."
+)
+_RECIPIENT_QUESTION = tr(
+    "Where should alerts go? Paste a webhook address (DingTalk, WeCom, Feishu, Slack or your own) or an Apprise URL. "
+    "It is not shown, and not written into the deployment file."
+)
+_HEARTBEAT_QUESTION = tr(
+    "If your only host fails, it cannot send an alert. A monitoring service such as healthchecks.io tells you when "
+    "the host stops requesting a URL. Paste that URL; it is not shown."
 )
 _OPEN_TO_ALL_WARNING = tr(
     "Any computer that can reach the servers and has the password may connect. To allow only your "
@@ -133,6 +147,7 @@ def init(
     """
     from redkeep.usecases.init import (
         Answers,
+        keep_secrets,
         lacks_hosts,
         parse_host,
         parse_networks,
@@ -180,7 +195,12 @@ def init(
     answers = Answers(
         mode, hosts, name, flavor, source, path, clients, maxmemory, networks, port, accept_risk
     )
-    _show_result(write(render(answers), file, force=force), file, json=json, next=Run("plan"))
+    if asks and host != ["local"] and not json:
+        render(answers)  # a wrong option is refused before the user looks up addresses
+        answers = _with_alerts(replace(answers, store=_ask_store()))
+    spec = write(render(answers), file, force=force)
+    keep_secrets(answers, file)
+    _show_result(spec, file, json=json, next=Run("plan"))
     if lacks_hosts(mode, hosts) and not accept_risk and not json:
         out(
             wrapped(
@@ -278,6 +298,33 @@ def _ask_applications() -> tuple[str, tuple[str, ...]]:
             if any(map(str.isdigit, answer)):
                 err(wrapped(error.what + "; " + error.next))
         err(tr("Please type addresses, private or public."))
+
+
+def _ask_store() -> str:
+    """Returns the value of ``backup.to``, or an empty string for Enter."""
+    from redkeep.model.deploymentfile.problems import BadValue
+    from redkeep.model.typedstore import backup_location
+    from redkeep.model.typedtext import without_broken_characters
+
+    err("\n" + wrapped(_STORE_QUESTION))
+    prompt = translated(tr("Backup store (Enter to skip)"))
+    while answer := typer.prompt(prompt, "", show_default=False, err=True).strip():
+        try:
+            return backup_location(without_broken_characters(answer), _ask)
+        except BadValue as error:
+            err(wrapped(error.what + "; " + error.next))
+    return ""
+
+
+def _with_alerts(answers: Answers) -> Answers:
+    from redkeep.cli.alertprompts import ask_heartbeat, ask_recipient
+
+    err("\n" + wrapped(_RECIPIENT_QUESTION))
+    answers = replace(answers, recipient=ask_recipient(tr("Recipient (Enter to skip): ")))
+    if len(answers.hosts) > 1:
+        return answers
+    err("\n" + wrapped(_HEARTBEAT_QUESTION))
+    return replace(answers, heartbeat=ask_heartbeat(tr("Heartbeat URL (Enter to skip): ")))
 
 
 def _clients_at(networks: tuple[str, ...]) -> str:

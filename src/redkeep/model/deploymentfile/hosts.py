@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
+from pydantic.fields import FieldInfo
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.affects import PER_COMPUTER
@@ -27,7 +28,12 @@ _SSH = re.compile(
 class SpecModel(BaseModel):
     """Base class of all sections of the deployment file: immutable, and rejects unknown keys."""
 
-    model_config = ConfigDict(extra="forbid", frozen=True)
+    model_config = ConfigDict(extra="forbid", frozen=True, serialize_by_alias=True)
+
+
+def keys_of(section: type[BaseModel]) -> dict[str, FieldInfo]:
+    """Returns the fields by their names in the file. A key that is a Python keyword, such as ``from``, is an alias."""
+    return {field.alias or name: field for name, field in section.model_fields.items()}
 
 
 def _safe_name(value: str) -> str:

@@ -10,6 +10,7 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 from redkeep.model.deploymentfile.affects import ALL_HOSTS, REACH, Affects
+from redkeep.model.deploymentfile.hosts import keys_of
 from redkeep.model.deploymentfile.spec import Spec
 
 #: The parts of a key. The name of a host, an account or a setting has no declaration.
@@ -19,7 +20,7 @@ KeyPath = list[tuple[str, FieldInfo | None]]
 def path_of(key: str, section: type[BaseModel] = Spec) -> KeyPath:
     """Empty if this version does not know the key."""
     name, _, rest = key.partition(".")
-    field = section.model_fields.get(name)
+    field = keys_of(section).get(name)
     if field is None or not rest:
         return [(name, field)] if field else []
     kinds = [*kinds_in(field.annotation)]

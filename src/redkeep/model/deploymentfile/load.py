@@ -13,7 +13,7 @@ from redkeep.errors import SpecError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.checks import conflicts
-from redkeep.model.deploymentfile.hosts import LOCAL
+from redkeep.model.deploymentfile.hosts import LOCAL, keys_of
 from redkeep.model.deploymentfile.problems import problems_of
 from redkeep.model.deploymentfile.punctuation import TAB_WIDTHS, key_name, tidy
 from redkeep.model.deploymentfile.spec import Spec
@@ -30,8 +30,8 @@ def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str
         for inner in get_args(annotation):  # look inside types such as ``tuple[HostSpec, ...]``
             yield from _known_keys(inner, path)
         return
-    yield path, list(annotation.model_fields)
-    for name, field in annotation.model_fields.items():
+    yield path, list(keys_of(annotation))
+    for name, field in keys_of(annotation).items():
         yield from _known_keys(field.annotation, f"{path}.{name}".strip("."))
 
 

@@ -201,7 +201,7 @@ _BACKUP_LOCATION = re.compile(
 )
 
 
-def _validate_backup_location(value: str) -> str:
+def validate_backup_location(value: str) -> str:
     if value.startswith(("https://", "http://")):  # as a cloud's console shows it
         value = f"s3:{value}"
     with suppress(ValueError):
@@ -245,7 +245,7 @@ class Keep(SpecModel):
 class BackupSpec(SpecModel):
     """Where backups go. They are encrypted with a key of the deployment, which `redkeep backup key` shows."""
 
-    to: Annotated[StrictStr, AfterValidator(_validate_backup_location)] = Field(
+    to: Annotated[StrictStr, AfterValidator(validate_backup_location)] = Field(
         description="s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
         "hosts share."
     )
@@ -283,7 +283,7 @@ class AlertUrl(SpecModel):
 
 
 class AlertsSpec(SpecModel):
-    """Recipients of the alerts from redkeep watch."""
+    """Recipients of the alerts."""
 
     to: tuple[AlertUrl, ...] = Field(
         default=(), description="Apprise URLs: DingTalk, WeCom, Feishu, Slack, mail and others."
@@ -294,3 +294,21 @@ class AlertsSpec(SpecModel):
         "the requests stop.",
     )
     language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")
+    from_: Literal["hosts"] | None = Field(
+        default=None,
+        alias="from",
+        description="hosts: the hosts send alerts themselves. Default: only redkeep watch sends them.",
+    )
+
+    @property
+    def from_hosts(self) -> bool:
+        return self.from_ == "hosts"
+
+    @model_validator(mode="after")
+    def _require_recipient(self) -> AlertsSpec:
+        if self.from_hosts and not (self.to or self.heartbeat):
+            raise BadValue(
+                tr("from: hosts needs a recipient or a heartbeat"),
+                tr("add to: [{env: NAME}] or heartbeat: {env: NAME}, or remove from"),
+            )
+        return self

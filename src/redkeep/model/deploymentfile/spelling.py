@@ -15,7 +15,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 from pydantic import BaseModel
 
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
+from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec, keys_of
 from redkeep.model.deploymentfile.punctuation import FREE_TEXT, VERBATIM, key_name
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import Document, KeyPath, Problem
@@ -72,8 +72,8 @@ class _Speller:
         result: dict[str, Any] = {}
         for typed, value in values.items():
             if is_section:
-                key = key_name(typed) if key_name(typed) in kind.model_fields else typed
-                inner = kind.model_fields[key].annotation if key in kind.model_fields else None
+                key = key_name(typed) if key_name(typed) in keys_of(kind) else typed
+                inner = keys_of(kind)[key].annotation if key in keys_of(kind) else None
             else:
                 key = plain(typed).lower().replace("_", "-") if is_settings else typed
                 inner = get_args(kind)[1]
