@@ -37,6 +37,7 @@
 - en: Watch and find problems
   zh: 监控和诊断
   pages:
+    - docs/alerts.md
     - docs/watch.md
     - docs/check.md
     - docs/top.md

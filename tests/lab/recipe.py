@@ -39,7 +39,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
 }
 """Package groups. Hosts can install them with apt, or start with them preinstalled as an image layer."""
 
-IN_EVERY_REPOSITORY = ("haproxy",)
+IN_EVERY_REPOSITORY = ("haproxy", "curl")
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ NEW_FIX = ": A fix is available"
 
 
 class Receiver:
-    def __init__(self, ignore: str = "") -> None:
+    def __init__(self, ignore: str = "", host: str = "127.0.0.1") -> None:
         """Messages with ``ignore`` in their title are accepted, but not recorded."""
         self.messages: list[dict[str, str]] = []
         self.beats: list[str] = []
@@ -40,7 +40,8 @@ class Receiver:
             def log_message(self, *_: object) -> None:
                 """Keeps the request log out of the test output."""
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server = ThreadingHTTPServer((host, 0), Handler)
+        self.host, self.port = host, self._server.server_port
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
 
     @property
@@ -50,11 +51,11 @@ class Receiver:
     @property
     def url(self) -> str:
         """The Apprise URL of this server."""
-        return f"json://127.0.0.1:{self._server.server_port}"
+        return f"json://{self.host}:{self.port}"
 
     @property
     def heartbeat_url(self) -> str:
-        return f"http://127.0.0.1:{self._server.server_port}/beat"
+        return f"http://{self.host}:{self.port}/beat"
 
     def close(self) -> None:
         self._server.shutdown()

@@ -7,7 +7,6 @@ import contextlib
 import os
 import re
 import shlex
-import time
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,31 +14,27 @@ from pathlib import Path
 from typing import Literal
 
 from redkeep.backup.hostfiles import differing, program_files, settings_file, settings_text, timer_files
-from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Owner
 from redkeep.backup.reading import Script, read_catalog
 from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path
 from redkeep.errors import DamagedRecord, RedkeepError, RefusedError, UsageError
-from redkeep.install import rclone, runtime
-from redkeep.messages import joined, tr
+from redkeep.install import rclone
+from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
-from redkeep.model.finding import listed
 from redkeep.model.topology import HostFacts
 from redkeep.planning.derive import State
 from redkeep.run.backuphooks import owner_record
-from redkeep.run.backuptimes import record_problem
 from redkeep.run.preconditions import require_majority
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
+from redkeep.usecases.apply.services import exporting, not_set
 
 #: A store that does not answer delays ``apply`` by at most this number of seconds for each request.
-_APPLY_TIMEOUT_S = 60.0
-#: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
-_SET_UP = "during apply: "
+APPLY_TIMEOUT_S = 60.0
 #: The lines of the settings that say where the backups are, and which key reads them.
 _STORE_LINES = re.compile(
     rb"^(?:BACKUP_KEY|export RCLONE_CONFIG_(?:BACKUP_REMOTE|STORE_ENDPOINT|STORE_SSH))=.*$", re.MULTILINE
@@ -100,13 +95,15 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         """Returns whether the host had another store or key."""
         host, facts = deployment.fleet.hosts[name], state.observed.hosts[name]
         assert isinstance(facts, HostFacts)
-        stored_credentials = await host.read(_credentials_path(deployment))
+        stored_credentials = await host.read(deployment.layout.backup_credentials)
+        new_credentials = settings_text({}, credentials).encode()
         if missing_variables and stored_credentials is None:
+            new_credentials = await _keys_of_other_hosts(deployment, state)
+        if missing_variables and stored_credentials is None and not new_credentials:
             raise UsageError(
-                tr("the environment variable {name} is not set", name=missing_variables[0]),
+                not_set(missing_variables[0]),
                 where=f"{deployment.file}: backup.environment",
-                next="; ".join(f"read -rs {v} && export {v}" for v in missing_variables)
-                + tr(", then try again"),
+                next=exporting(missing_variables) + tr(", then try again"),
             )
         program = await rclone.install(host, facts, lambda text: emit(Note(text)))
         settings = settings_file(deployment, state, name, owner, program)
@@ -117,9 +114,8 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
             settings,
             *timers,
         ]
-        new_credentials = settings_text({}, credentials).encode()
-        if not missing_variables and not stored_credentials:
-            files.append(RemoteFile(_credentials_path(deployment), new_credentials, 0o600))
+        if stored_credentials is None or not (missing_variables or stored_credentials):
+            files.append(RemoteFile(deployment.layout.backup_credentials, new_credentials, 0o600))
         changed = await differing(host, files)
         previous = changed and await host.read(layout.backup_settings)
         moved = bool(previous and _STORE_LINES.findall(previous) != _STORE_LINES.findall(settings.content))
@@ -171,42 +167,30 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         emit(Note(warning))
     if not owner.began:  # its oldest backup shows when it began, but only until that backup is deleted
         with contextlib.suppress(RedkeepError):
-            catalog = await read_catalog(script_on(deployment, names[0], _APPLY_TIMEOUT_S), owner)
+            catalog = await read_catalog(script_on(deployment, names[0], APPLY_TIMEOUT_S), owner)
             owner = replace(owner, began=catalog.own.began or await _clock(deployment, names[0]))
             await _write_owner(deployment, names, owner)
     return owner
 
 
-async def outdated_files(deployment: Session, state: State) -> tuple[str, ...]:
-    """Returns a line for each host on which ``apply`` would write files for backups. Changes nothing."""
-    if deployment.spec.backup is None:
-        return ()
-    try:
-        owner = await read_owner(deployment)
-    except RedkeepError as error:  # apply only warns, so plan must not fail
-        return (joined(": ", (error.where, error.what)),)
-
-    async def line(name: str) -> str:
-        host = deployment.fleet.hosts[name]
-        program = await rclone.find(host, state.observed.facts[name])
-        files = [*program_files(deployment.layout), *timer_files(deployment, state, name)]
-        files += [settings_file(deployment, state, name, owner, program)] if owner and program else []
-        paths = [file.path for file in await differing(host, files)]
-        paths += [deployment.layout.backup_owner] * (not owner) + ["rclone"] * (not program)
-        return tr("install for backups on {host}: {files}", host=name, files=listed(paths)) if paths else ""
-
-    names = {node.host for node in state.desired.servers} & state.observed.facts.keys()
-    return tuple(filter(None, await asyncio.gather(*map(line, sorted(names)))))
-
-
-def _credentials_path(deployment: Session) -> str:
-    return f"{deployment.layout.base}/backup/credentials"
+async def _keys_of_other_hosts(deployment: Session, state: State) -> bytes:
+    """Returns the access keys for a new host, or nothing. Root runs that file, so only the values are taken over."""
+    names, path = (
+        backup_section(deployment.spec, deployment.file).environment,
+        deployment.layout.backup_credentials,
+    )
+    for host, facts in state.observed.facts.items():
+        with contextlib.suppress(RedkeepError, ValueError, KeyError):
+            if text := path in facts.existing_paths and await deployment.fleet.hosts[host].read(path):
+                values = dict(word.split("=", 1) for word in shlex.split(text.decode()) if word != "export")
+                return settings_text({}, {name: values[name] for name in names}).encode()
+    return b""
 
 
 async def _replace_credentials(deployment: Session, name: str, content: bytes, emit: Emit) -> None:
     """Gives a host new access keys, unless the store refuses them and accepts the host's present ones."""
-    host, path = deployment.fleet.hosts[name], _credentials_path(deployment)
-    present = script_on(deployment, name, _APPLY_TIMEOUT_S)
+    host, path = deployment.fleet.hosts[name], deployment.layout.backup_credentials
+    present = script_on(deployment, name, APPLY_TIMEOUT_S)
     await host.write([RemoteFile(f"{path}.new", content, 0o600)])
     try:
         await replace(present, command=("env", "CREDENTIALS=credentials.new", *present.command)).run("owners")
@@ -285,51 +269,6 @@ async def _write_owner(deployment: Session, names: Sequence[str], owner: Owner) 
 async def _clock(deployment: Session, host: str) -> int:
     """Returns the host's Unix time. All times in the store are those of hosts."""
     return int((await deployment.fleet.hosts[host].run("date +%s")).stdout)
-
-
-async def set_up(deployment: Session, state: State, emit: Emit) -> None:
-    """Applies the backup settings at the end of ``redkeep apply``. A failed installation is only a warning."""
-    backup_spec = deployment.spec.backup
-    if backup_spec is None:
-        if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
-            command = remove_timers_command(deployment.layout)
-            await asyncio.gather(*(host.run(command) for host in deployment.fleet.reachable_hosts.values()))
-        return
-    try:
-        owner = await install_script(deployment, state, emit, start=True)
-    except RedkeepError as error:
-        emit(Note(tr("warning  backups are not set up: {what}. {next}", what=error.what, next=error.next)))
-        return
-    await _prepare_restores(deployment, state, emit)
-    first = script_on(deployment, server_hosts(state)[0], _APPLY_TIMEOUT_S)
-    try:
-        for text in owner_notices(await read_catalog(first, owner), backup_spec.every, time.time()):
-            emit(Note(text))
-        await first.run("announce")
-    except RedkeepError as error:
-        warning = tr(
-            "warning  backups will fail on {host}: {what}. {next}",
-            host=first.host.name,
-            what=error.what,
-            next=error.next,
-        )
-        emit(Note(warning))
-        with contextlib.suppress(RedkeepError):
-            await record_problem(deployment, first.host.name, f"{_SET_UP}{error.what}")
-        return
-    problem = shlex.quote(f"{deployment.layout.base}/backup/problem-due")
-    await first.host.run(f"! grep -qs '^{_SET_UP}' {problem} || rm -f {problem}", check=False)
-
-
-async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> None:
-    """Copies what the job of a restore needs, so that a restore does not wait for it. A restore tries it again."""
-
-    async def prepare(name: str) -> None:
-        with contextlib.suppress(RedkeepError):
-            host, facts = deployment.fleet.hosts[name], state.observed.facts[name]
-            await runtime.install(host, facts, lambda text: emit(Note(text)))
-
-    await asyncio.gather(*(prepare(h.name) for h in deployment.spec.hosts if h.name in state.observed.facts))
 
 
 async def _require_shared(deployment: Session, names: Sequence[str], folder: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 from redkeep.cli.inputs import ask_secret
 from redkeep.cli.output import err, wrapped
@@ -11,16 +12,16 @@ from redkeep.model.recipients import apprise_url, own_webhook
 from redkeep.model.typedtext import pasted
 
 
-def ask_recipient(prompt: str) -> str:
+def ask_recipient(prompt: str, read: Callable[[str], str] = ask_secret) -> str:
     """Returns a URL that Apprise reads, or an empty string for Enter. ``prompt`` is shown as it is."""
-    while answer := pasted(ask_secret(prompt)):
+    while answer := pasted(read(prompt)):
         url = apprise_url(answer)
         service = _service_name(url)
         if not service and _service_name(url := own_webhook(answer)):
             service = tr("your own webhook, as JSON")
         if service:
             if re.fullmatch(r"dingtalk://\w+/?", url):
-                url = _with_signing_secret(url)
+                url = _with_signing_secret(url, read)
             err(tr("Alerts go to {service}.", service=service))
             return url
         err(
@@ -34,17 +35,17 @@ def ask_recipient(prompt: str) -> str:
     return ""
 
 
-def ask_heartbeat(prompt: str) -> str:
+def ask_heartbeat(prompt: str, read: Callable[[str], str] = ask_secret) -> str:
     """Returns an http(s) URL, or an empty string for Enter."""
-    while answer := pasted(ask_secret(prompt)):
+    while answer := pasted(read(prompt)):
         if re.fullmatch(r"(?i)https?://[^\s/]\S*", answer) and apprise_url(answer) == answer:
             return answer
         err(wrapped(tr("Paste the monitoring service's URL with https://, or press Enter to skip.")))
     return ""
 
 
-def _with_signing_secret(url: str) -> str:
-    while secret := pasted(ask_secret(tr("The robot's signing secret (SEC...; Enter if it has none): "))):
+def _with_signing_secret(url: str, read: Callable[[str], str]) -> str:
+    while secret := pasted(read(tr("The robot's signing secret (SEC...; Enter if it has none): "))):
         if re.fullmatch(r"SEC[A-Za-z0-9]+", secret):
             return url.replace("://", f"://{secret}@")
         err(tr("A signing secret begins with SEC, and has only letters and digits."))

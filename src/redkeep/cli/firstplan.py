@@ -18,6 +18,7 @@ def decisions(planned: PlanReport) -> str:
         [tr("Memory:"), _memory(planned)],
         [tr("Persistence:"), _persistence(planned)],
         [tr("Backups:"), _backups(planned)],
+        [tr("Alerts:"), _alerts(planned)],
         [tr("Access:"), _access(planned)],
         [tr("Encryption:"), _encryption(planned)],
         [tr("Survives:"), _survival(planned)],
@@ -66,6 +67,16 @@ def _backups(planned: PlanReport) -> str:
     if planned.backs_up_writes:
         return tr("every {interval}, and new writes every minute", interval=duration(backup.every))
     return tr("every {interval}", interval=duration(backup.every))
+
+
+def _alerts(planned: PlanReport) -> str:
+    alerts = planned.spec.alerts
+    if alerts is None or not (alerts.to or alerts.heartbeat):
+        return tr("none; to get them, add the key alerts")
+    if not alerts.from_hosts:
+        return tr("only while a watch runs; to let the hosts send them, add from: hosts")
+    names = [url.env for url in (*alerts.to, alerts.heartbeat) if url]
+    return tr("from the hosts, to {recipients}", recipients=listed(names))
 
 
 def _access(planned: PlanReport) -> str:

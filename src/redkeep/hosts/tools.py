@@ -27,6 +27,7 @@ NEEDED = {
     tr("Redkeep's firewall"): ("nft",),
     "backups": ("cmp", "xargs"),
     tr("backups with TLS"): ("openssl",),
+    "alerts.heartbeat": ("curl",),
     tr("the append-only file"): ("awk",),
     "data_dir": ("mountpoint",),
     tr("taking over servers"): ("awk", "setsid", "ss", "xargs"),

@@ -37,3 +37,5 @@ done 2>/dev/null
 echo locked
 while IFS= read -r -t 30 _; do :; done
 touch "$LOCK"
+exec 9>&-
+if [ -x "$FOLDER/bin/alerts" ]; then "$FOLDER/bin/alerts" --planned </dev/null >/dev/null 2>&1 & fi

@@ -51,7 +51,10 @@ exec 8> >(
     while
         read -r -t 60
         [ $? -gt 128 ]
-    do "$KEEP" "$NODE" </dev/null; done
+    do
+        if [ -x "${GATE%/*}/alerts" ]; then "${GATE%/*}/alerts" </dev/null & fi
+        "$KEEP" "$NODE" </dev/null
+    done
 )
 
 CHILD=0

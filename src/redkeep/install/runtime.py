@@ -1,6 +1,6 @@
 """Brings what a job needs to a host: conda-forge's Python with a few libraries, and Redkeep's own code.
 
-The host's own Python is not used, because it can be missing or too old. It runs only during a job or a backup.
+The host's own Python is not used, because it can be missing or too old. It runs only for a job, a backup or an alert.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import posixpath
 import shlex
 import sys
 import tarfile
+from importlib.util import find_spec
 from pathlib import Path
 
 from redkeep.errors import CommandFailed, EngineError
@@ -39,7 +40,6 @@ _NOT_ON_HOSTS = frozenset(
         "rescue",
         "runbooks",
         "sizing",
-        "watch",
     }
 )
 
@@ -107,13 +107,38 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
     return runtime
 
 
+async def install_with(libraries: tuple[str, ...], host: Host, facts: HostFacts, note: Notify) -> Runtime:
+    """Like ``install``, and also copies these packages of this computer. They must work without compiled code."""
+    runtime = await install(host, facts, note)
+    if _uses_own_python(host, facts):
+        return runtime
+    digest, files = await asyncio.to_thread(_libraries, libraries)
+    folder = f"{posixpath.dirname(install_folder(host, facts))}/libraries-{digest}"
+    if not await is_whole(host, folder):
+        await unpack(host, _packed(files), folder)
+    return Runtime(runtime.program, f"{runtime.modules}:{folder}")
+
+
+@functools.cache
+def _libraries(names: tuple[str, ...]) -> tuple[str, tuple[tuple[str, bytes], ...]]:
+    """Like ``_code``. Leaves out a package that is not installed."""
+    folders = [Path(spec.origin).parent for name in names if (spec := find_spec(name)) and spec.origin]
+    files = tuple(
+        (path.relative_to(folder.parent).as_posix(), path.read_bytes())
+        for folder in folders
+        for path in sorted(folder.rglob("*"))
+        if path.suffix not in (".pyc", ".pyi", ".so") and path.is_file()
+    )
+    return hashlib.sha256(repr(files).encode()).hexdigest()[:12], files
+
+
 @functools.cache
 def _code() -> tuple[str, tuple[tuple[str, bytes], ...]]:
     """Returns a digest of the files that hosts get, and the name and content of each."""
     files = []
     for path in sorted(_PACKAGE.rglob("*")):
         parts = path.relative_to(_PACKAGE).parts
-        if parts[0] not in _NOT_ON_HOSTS and "__pycache__" not in parts and path.is_file():
+        if parts[0] not in _NOT_ON_HOSTS and {"__pycache__", "web"}.isdisjoint(parts) and path.is_file():
             files.append(("/".join(("redkeep", *parts)), path.read_bytes()))
     return hashlib.sha256(repr(files).encode()).hexdigest()[:12], tuple(files)
 

@@ -24,6 +24,7 @@ from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.growth.forms import is_frozen, starts_plain
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
+from redkeep.planning.hostfiles.alerts import alerts_settings
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
@@ -202,6 +203,9 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     if backup := inputs.spec.backup:
         section = backup.model_dump_json(exclude_defaults=True)
         files.append(RemoteFile(layout.backup_section, f"{section}\n".encode(), 0o600))
+    if inputs.spec.hosts_alert:
+        files.append(RemoteFile(layout.alerts_script, script("alerts").encode(), 0o755))
+        files.append(RemoteFile(layout.alerts_settings, alerts_settings(inputs, name).encode(), 0o600))
     if not inputs.systemd:
         files.append(RemoteFile(layout.supervise, script("supervise").encode(), 0o755))
     else:
@@ -210,7 +214,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         )
         files.append(RemoteFile(layout.tmpfiles, units.tmpfiles_file(inputs.system(name)).encode(), 0o644))
         files.append(RemoteFile(layout.logrotate, units.logrotate_file(layout).encode(), 0o644))
-        keep_units = units.keep_units(layout, inputs.system(name))
+        keep_units = units.keep_units(layout, inputs.system(name), alerts=inputs.spec.hosts_alert)
         files += [RemoteFile(path, text.encode(), 0o644) for path, text in keep_units.items()]
         if name in inputs.facts and inputs.facts[name].family == "apt":
             files.append(RemoteFile(layout.needrestart, _NEEDRESTART, 0o644))
@@ -306,7 +310,12 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
         )
     else:
         users = acl.server_users(
-            engine, secrets, mode=spec.mode, gate_rules=gate_rules, application=spec.application
+            engine,
+            secrets,
+            mode=spec.mode,
+            gate_rules=gate_rules,
+            application=spec.application,
+            hosts_alert=spec.hosts_alert,
         )
         settings = redisconf.server_settings(
             spec,

@@ -31,6 +31,7 @@ _FILE_DESCRIPTIONS = {
     "switchover": tr("scripts"),
     "crashed": tr("scripts"),
     "keep": tr("scripts"),
+    "alerts": tr("scripts"),
     "section.json": tr("backup settings"),
     "supervise": tr("scripts"),
     "90-redkeep.conf": tr("kernel settings"),
@@ -202,6 +203,8 @@ def _host_reasons(
     timer = host.layout.keep_timer
     if host.layout.keep_timer_file in facts.existing_paths and not _runs(timer, facts):
         reasons.append(tr("the timer for kept copies is stopped or disabled"))
+    if has_unwanted_alerts(host, facts):
+        reasons.append(tr("remove the alerts and their URLs"))
     unit = host.layout.firewall_unit
     if host.layout.firewall in {f.path for f in host.files}:
         if problem := firewall_problem(host, facts):
@@ -209,6 +212,12 @@ def _host_reasons(
     elif facts.services.get(unit) == "active" or host.layout.firewall in facts.digests:
         reasons.append(tr("the firewall is no longer wanted"))
     return reasons
+
+
+def has_unwanted_alerts(host: DesiredHost, facts: HostFacts) -> bool:
+    layout = host.layout
+    is_there = layout.alerts_script in facts.digests or layout.alerts_recipients in facts.existing_paths
+    return is_there and all(file.path != layout.alerts_script for file in host.files)
 
 
 def firewall_problem(host: DesiredHost, facts: HostFacts) -> str:

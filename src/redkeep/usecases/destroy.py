@@ -23,6 +23,7 @@ from redkeep.model.events import Approval, Approve, Emit, Note, confirm
 from redkeep.model.topology import HostFacts, ProxyView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
+from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.migration.record import MIGRATE
@@ -237,6 +238,7 @@ async def take_down(deployment: Session, host: Host, facts: HostFacts, move_to: 
         )
         output = (await host.run(stop_old_script(nodes), timeout=REPLACE_LIMIT)).stdout.splitlines()
     else:
+        await host.run(remove_alerts_script(layout, systemd=False))
         # stop them concurrently: a stopping primary waits for its replicas, which are stopping too
         await asyncio.gather(*(host.run(stop_supervised(node.data), timeout=60.0) for node in nodes))
     clear_disks = invocation("removal/disks", BASE=layout.base, SUFFIX=move_to.rpartition(".")[2])

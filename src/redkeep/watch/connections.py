@@ -79,6 +79,8 @@ class DeploymentInfo:
     sentinels: Sequence[str] = ()
     #: returns host -> free bytes on the disk with the servers' data
     free_disk: Callable[[], Awaitable[dict[str, int]]] | None = None
+    #: runs a script on all hosts that answer
+    run_on_hosts: Callable[[str], Coroutine[Any, Any, None]] | None = None
 
 
 def run_probes(
@@ -96,7 +98,12 @@ async def _probe_managed(
 ) -> AsyncIterator[DeploymentInfo]:
     hosts, description = _ManagedHosts(deployment), deployment.description
     info = DeploymentInfo(
-        description["engine"], description["mode"], hosts.changes, description["sentinels"], hosts.free_disk
+        description["engine"],
+        description["mode"],
+        hosts.changes,
+        description["sentinels"],
+        hosts.free_disk,
+        hosts.run_on_all,
     )
     sessions = hosts.sessions.values()
     try:
@@ -271,6 +278,9 @@ class _ManagedHosts:
     async def _run(self, name: str, script: str) -> str:
         host = self.sessions[name].host if name in self.sessions else self._local
         return (await host.run(script, timeout=5)).stdout
+
+    async def run_on_all(self, script: str) -> None:
+        await asyncio.gather(*(self._run(name, script) for name in self._host_names), return_exceptions=True)
 
     async def connect(self, node: str) -> Client:
         name, port = self._nodes[node]

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from redkeep.errors import HostUnreachable, RedkeepError, RefusedError
 from redkeep.messages import Message, tr
@@ -41,13 +41,21 @@ class Alerts(Value):
     to: Sequence[str] = ()
     heartbeat: str = ""
     language: str = "en"
+    from_hosts: bool = False
+
+    @property
+    def variables(self) -> list[str]:
+        return [*dict.fromkeys(filter(None, [*self.to, self.heartbeat]))]
+
+    def key_of(self, variable: str) -> Literal["alerts.to", "alerts.heartbeat"]:
+        return "alerts.heartbeat" if variable == self.heartbeat else "alerts.to"
 
     @classmethod
     def of(cls, spec: Spec) -> Alerts:
         if not (alerts := spec.alerts):
             return cls()
         heartbeat = alerts.heartbeat.env if alerts.heartbeat else ""
-        return cls([to.env for to in alerts.to], heartbeat, alerts.language)
+        return cls([to.env for to in alerts.to], heartbeat, alerts.language, alerts.from_hosts)
 
 
 class WatchedDeployment(Value):
@@ -127,6 +135,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
 
     Raises ``RedkeepError`` if a login needs the operator, because the watch and its subprocesses cannot ask.
     """
+    from redkeep.planning.hostfiles.alerts import work_folder
     from redkeep.planning.identity import check_owner, require_applied
     from redkeep.run.applied import as_applied
     from redkeep.run.observing import current_state
@@ -158,6 +167,9 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "engine": str(state.expected_engine),
         "hosts": {host.name: (host.ssh, host.fingerprint) for host in spec.hosts},
         "layout": deployment.layout.as_json(),
+        "alerts_folder": work_folder(deployment.layout, systemd=deployment.systemd)
+        if deployment.spec.hosts_alert
+        else "",
         "shards": [shards[number] for number in sorted(shards)],
         "sentinels": [node.host for node in state.desired.sentinels],
         "endpoint": bool(deployment.spec.endpoint),

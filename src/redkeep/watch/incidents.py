@@ -16,6 +16,8 @@ NO_WRITES_ALERT_S = 3.0
 NO_REPLICA_INCIDENT_S = 10.0
 #: Seconds without a replica in sync before a message is sent.
 NO_REPLICA_ALERT_S = 300.0
+#: The same where the hosts send alerts. They leave a dead replica to the watch, which must not be later than they are.
+NO_REPLICA_ALERT_WITH_HOSTS_S = 60.0
 #: If writes work again but no replica is in sync, a message says so after this time.
 PARTIAL_RECOVERY_S = 60.0
 #: If writes fail again before an incident has ended, the alert is repeated with the new cause after this time.
@@ -125,7 +127,8 @@ class Incident:
 class IncidentTracker:
     """Tracks the current incident. Call ``update`` several times a second."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, hosts_alert: bool = False) -> None:
+        self._no_replica_alert_s = NO_REPLICA_ALERT_WITH_HOSTS_S if hosts_alert else NO_REPLICA_ALERT_S
         self.current: Incident | None = None
         self._last_fault = 0.0
         self._last_alert = 0.0
@@ -193,7 +196,7 @@ class IncidentTracker:
                 self._last_alert = now
                 events.append((incident, "no writes"))
         elif no_replica_since:
-            if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_ALERT_S * factor:
+            if not sent and now - min(no_replica_since.values()) >= self._no_replica_alert_s * factor:
                 event = "no replica"
             elif sent == ["no writes"] and now - writes_resumed_at >= PARTIAL_RECOVERY_S:
                 event = "writes again"

@@ -9,6 +9,7 @@ comes from ``redkeep status`` and ``redkeep check`` (``examiner.py``), and what 
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing, suppress
@@ -33,6 +34,7 @@ from redkeep.watch.history import (
     read_raw,
     watch_lock,
 )
+from redkeep.watch.hosts import presence
 from redkeep.watch.incidents import Incident, IncidentTracker, Outage
 from redkeep.watch.outbox import Message
 from redkeep.watch.probe import Probe
@@ -45,8 +47,8 @@ if TYPE_CHECKING:
 
 #: How often the loop reads the probes.
 _POLL_INTERVAL_S = 0.2
-#: How often the watch records that it still runs.
-_ALIVE_INTERVAL_S = 10.0
+#: How often the watch records that it still runs, also on the hosts.
+_ALIVE_INTERVAL_S = presence.INTERVAL_S
 _RECONNECT_PAUSE_S = 10.0
 #: Seconds that the first observation waits for redkeep status, and that a recovery message waits for it and the logs.
 _FIRST_STATUS_S, _RECOVERY_DETAILS_S = 15.0, 30.0
@@ -71,7 +73,7 @@ class Watch:
         self.file, self.name = deployment.file, deployment.name
         self._managed = bool(deployment.description)
         self._history = History(self.file, self.name)
-        self._incidents = IncidentTracker()
+        self._incidents = IncidentTracker(hosts_alert=deployment.alerts.from_hosts)
         #: the open incident about an interrupted Redkeep command; other faults get separate incidents
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
@@ -211,6 +213,7 @@ class Watch:
                 if not current:
                     clock.resync()
                 self._record_alive()
+                self._tell_hosts(info)
                 service.notify("WATCHDOG=1")
             await asyncio.sleep(_POLL_INTERVAL_S)
 
@@ -308,6 +311,15 @@ class Watch:
             )
             page.notice(f"recipient {recipient}", warning)
 
+    def _tell_hosts(self, info: DeploymentInfo) -> None:
+        """Hosts that send alerts leave to this watch what it can deliver."""
+        folder, announcer = self.deployment.description.get("alerts_folder"), self._announcer
+        if folder and info.run_on_hosts and (served := announcer.outboxes.keys() - announcer.failures.keys()):
+            failover = announcer.health.answers.get("failover", "yes") if announcer.health else "yes"
+            reports_nodes = bool(self._incidents.current) or failover != "yes"
+            script = presence.note_script(folder, served, reports_nodes=reports_nodes)
+            self._start_task(info.run_on_hosts(script))
+
     def _record_alive(self) -> None:
         if self._incidents.current:
             self._history.save(self._incidents.current)
@@ -369,8 +381,9 @@ class Watch:
             self._last_forecast = now
             self._forecast_memory(now)
             self._start_task(self._forecast_disks(info))
-        if self.deployment.alerts.heartbeat:
-            self._start_task(self._send_heartbeat(self.deployment.alerts.heartbeat))
+        alerts = self.deployment.alerts
+        if alerts.heartbeat and (os.environ.get(alerts.heartbeat) or not alerts.from_hosts):
+            self._start_task(self._send_heartbeat(alerts.heartbeat))
 
     def _after_keys(self) -> None:
         """Sends the warnings that have waited for ``redkeep keys``."""

@@ -10,7 +10,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -18,6 +18,7 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.libraries import require
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
+from redkeep.model.recipients import apprise_url
 from redkeep.watch.deployments import Alerts
 from redkeep.watch.replies import Failure, heartbeat_refusal, refusal, service_of
 
@@ -34,9 +35,12 @@ _PLAIN_HTTP = replace(
 
 
 def urls(alerts: Alerts) -> dict[str, str]:
-    """Returns environment variable -> Apprise URL. Raises ``RedkeepError`` if a variable is unset or Apprise is missing."""
+    """Returns environment variable -> Apprise URL. Raises ``RedkeepError`` if a variable is unset or Apprise is missing.
+
+    If the hosts send alerts, they alone serve a recipient whose variable is unset.
+    """
     for name in alerts.to:
-        if not os.environ.get(name):
+        if not (os.environ.get(name) or alerts.from_hosts):
             raise UsageError(
                 tr("the environment variable {name} is not set", name=name),
                 where="alerts.to",
@@ -44,17 +48,21 @@ def urls(alerts: Alerts) -> dict[str, str]:
             )
     if alerts.to:
         require("apprise", "sending messages")
-    return {name: os.environ[name] for name in alerts.to}
+    return {name: os.environ[name] for name in alerts.to if os.environ.get(name)}
 
 
 def recipients(alerts: Alerts) -> dict[str, str]:
-    """Like ``urls``, but with one URL for each recipient. Further URLs in the variable NAME are NAME#2, NAME#3 ...
+    return split(urls(alerts))
+
+
+def split(variables: Mapping[str, str]) -> dict[str, str]:
+    """Returns one URL for each recipient. Further URLs in the variable NAME are NAME#2, NAME#3 ...
 
     Otherwise a retry for one URL would repeat the message for the others.
     """
     return {
-        name if number == 1 else f"{name}#{number}": url
-        for name, value in urls(alerts).items()
+        name if number == 1 else f"{name}#{number}": apprise_url(url)
+        for name, value in variables.items()
         for number, url in enumerate(re.split(r"(?i)[\s,]+(?=[a-z0-9]+://)", value.strip().lstrip(",")), 1)
     }
 
@@ -69,10 +77,17 @@ async def send_test(deployment: str, alerts: Alerts, sent: Callable[[str], None]
         )
     text = tr("This is a test. redkeep watch sends a message like this when writes fail.")
     text = translated(text, alerts.language)
+    if failures := await try_each(addresses, f"{deployment}: test message", text, sent):
+        raise not_delivered(failures)
+
+
+async def try_each(
+    addresses: Mapping[str, str], title: str, text: str, sent: Callable[[str], None] = lambda _: None
+) -> dict[str, Failure]:
     failures: dict[str, Failure] = {}
     for name, url in addresses.items():
         for pause in (*_TEST_RETRY_DELAYS_S, None):
-            failure = await send(url, f"{deployment}: test message", text, "info")
+            failure = await send(url, title, text, "info")
             if not failure or failure.lasting or pause is None or failure.wait_s > _ATTEMPT_TIMEOUT_S:
                 break
             await asyncio.sleep(max(pause, failure.wait_s))
@@ -80,8 +95,7 @@ async def send_test(deployment: str, alerts: Alerts, sent: Callable[[str], None]
             failures[name] = failure
         else:
             sent(name)
-    if failures:
-        raise not_delivered(failures)
+    return failures
 
 
 def not_delivered(failures: dict[str, Failure]) -> RedkeepError:
@@ -128,7 +142,7 @@ async def send(url: str, title: str, text: str, kind: str) -> Failure | None:
                 process.kill()
             await process.wait()
     failure = _result(url, output, errors)
-    return failure and replace(failure, reason=_without_secrets(failure.reason, url))
+    return failure and replace(failure, reason=without_secrets(failure.reason, url))
 
 
 def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
@@ -161,7 +175,7 @@ def _shortened(text: str, max_bytes: int) -> str:
     return f"{whole_lines}\n..." if (whole_lines := start.rpartition("\n")[0]) else f"{start}..."
 
 
-def _without_secrets(text: str, url: str) -> str:
+def without_secrets(text: str, url: str) -> str:
     """Hides the parts of the URL that might be tokens: an error page may quote the request."""
     for part in re.findall(r"[\w-]{6,}", url.partition("://")[2]):
         text = text.replace(part, "***")
@@ -191,4 +205,4 @@ async def heartbeat(variable: str) -> str:
         reason = await asyncio.to_thread(request)
     except (OSError, ValueError, HTTPException) as error:
         reason = str(error) or type(error).__name__
-    return reason and tr("the heartbeat was not delivered: {reason}", reason=_without_secrets(reason, url))
+    return reason and tr("the heartbeat was not delivered: {reason}", reason=without_secrets(reason, url))

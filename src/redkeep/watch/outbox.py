@@ -81,7 +81,7 @@ class Outbox:
         pause: float | None
         while True:
             self._added.clear()
-            if failure := await self._deliver_waiting():
+            if failure := await self.deliver_waiting():
                 delays = _LASTING_RETRY_DELAYS_S if failure.lasting else _RETRY_DELAYS_S
                 pause, failures = delays[min(failures, len(delays) - 1)], failures + 1
             else:
@@ -90,7 +90,7 @@ class Outbox:
                 async with asyncio.timeout(pause):
                     await self._added.wait()
 
-    async def _deliver_waiting(self) -> Failure | None:
+    async def deliver_waiting(self) -> Failure | None:
         """Sends what can be sent. Returns the failure that stopped it.
 
         A service may refuse one message for its content. Then the next one is tried. If that is accepted, the

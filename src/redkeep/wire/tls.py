@@ -95,7 +95,7 @@ async def over_tls(reader: Any, writer: Any, context: ssl.SSLContext, name: str 
 #: OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), for which ``ssl`` has no name.
 _NO_CHECK_TIME = 0x200000
 #: Where Debian, Red Hat and SUSE keep the CAs that the system trusts.
-_SYSTEM_CAS = (
+SYSTEM_CAS = (
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -125,7 +125,7 @@ def tls_context(ca: Path | None) -> ssl.SSLContext:
         if (
             not ssl.get_default_verify_paths().cafile
         ):  # the Python of jobs looks for CAs in a folder of its own
-            for bundle in filter(Path.is_file, map(Path, _SYSTEM_CAS)):
+            for bundle in filter(Path.is_file, map(Path, SYSTEM_CAS)):
                 context.load_verify_locations(bundle)
         return context
     try:

@@ -10,8 +10,9 @@ import typer
 from redkeep.cli.commands.plan import PLAN_COLOURS, plan_text
 from redkeep.cli.inputs import load_for_apply, with_adopted_key
 from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
-from redkeep.cli.output import bullets, clean, err, show, table
+from redkeep.cli.output import bullets, clean, err, show, table, wrapped
 from redkeep.cli.running import run
+from redkeep.cli.services import services_of
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 
@@ -45,15 +46,17 @@ def apply(
     Example: redkeep apply
 
     Redkeep first shows the plan and asks for confirmation. After an interruption, run the command again.
+    At a terminal, it asks for missing secrets. The exit status is 1 if backups or alerts could not be set up.
     """
     spec, takeover_password = load_for_apply(file)
-    asks = sys.stdin.isatty() and sys.stderr.isatty() and not (yes and applications_ready)
+    at_terminal = sys.stdin.isatty() and sys.stderr.isatty()
+    asks = at_terminal and not (yes and applications_ready)
     from redkeep.usecases.connecting import connect_early
 
     async def apply_and_resume(approve: Approve, emit: Emit) -> ApplyResult:
         sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply.command")
         from redkeep.backup import refill
-        from redkeep.backup.hosts import set_up
+        from redkeep.cli.secretprompts import ask_for
         from redkeep.usecases.apply.command import ApplyOptions
         from redkeep.usecases.apply.command import apply as use_case
         from redkeep.usecases.apply.survivingdata import Store
@@ -65,9 +68,14 @@ def apply(
             approve=approve,
             emit=emit,
             show=lambda planned: err(plan_text(planned, asked_next=asks), PLAN_COLOURS),
-            after=set_up,
+            services=services_of(spec),
+            ask=ask_for if at_terminal else None,
             store=Store(refill.look, refill.fetch),
         )
+        if at_terminal and any(outcome.is_new and outcome.is_unused for outcome in applied.outcomes):
+            from redkeep.backup.first import offer_first_backup
+
+            applied = await offer_first_backup(spec, file, applied, approve, emit)
         if not (applied.ok and applied.unfinished):
             return applied
         from redkeep.usecases.apply.resume import resume
@@ -78,7 +86,7 @@ def apply(
     if takeover_password is not None and result.ok:
         file.write_bytes(with_adopted_key(file, False))
     show(result, json, lambda applied: _text(applied, spec.name))
-    return 0 if result.ok else 1
+    return 0 if result.ok and not result.not_set_up else 1
 
 
 def _text(result: ApplyResult, name: str) -> str:
@@ -109,7 +117,22 @@ def _text(result: ApplyResult, name: str) -> str:
             bullets(result.problems),
             "",
         ]
-    if result.left_out:
+    if result.not_set_up:
+        lines[0] = tr("{name} runs, but is not set up as its file asks:", name=name)
+        titles = {"backups": tr("backups are not set up"), "alerts": tr("alerts are not set up")}
+        errors = ((titles[outcome.name], error) for outcome in result.outcomes for error in outcome.errors)
+        texts = (
+            tr(
+                "{title}: {what} ({where}). Next: {next}",
+                title=t,
+                what=e.what,
+                where=e.where,
+                next=e.next or Run("apply"),
+            )
+            for t, e in errors
+        )
+        lines.insert(1, bullets(texts))
+    elif result.left_out:
         lines[0] = tr(
             "{name} is applied without {hosts} ({elapsed}):",
             name=name,
@@ -119,4 +142,11 @@ def _text(result: ApplyResult, name: str) -> str:
     rows = [[tr(e.kind), e.node, str(e.address)] for e in result.endpoints]
     lines.append(table(rows, indent="  "))
     lines += ["", tr("For your application:"), *(f"  {clean(line)}" for line in result.application)]
+    if any(outcome.is_new and outcome.is_unused for outcome in result.outcomes):
+        advice = tr(
+            "Without the backup key, no backup can be read after the loss of all hosts. "
+            "Save it in your password manager: {command}",
+            command=Run("backup key"),
+        )
+        lines += ["", wrapped(advice)]
     return "\n".join(lines)

@@ -15,6 +15,7 @@ from redkeep.cli.inputs import load_for_apply
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, out, show, table, wrapped
 from redkeep.cli.running import ERRORS_FOUND, run
+from redkeep.cli.services import services_of
 from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
@@ -44,14 +45,19 @@ def plan(
     """
     spec, takeover_password = load_for_apply(file)
     from redkeep.backup import refill
-    from redkeep.backup.hosts import outdated_files
     from redkeep.usecases.apply.plan import plan as use_case
     from redkeep.usecases.apply.survivingdata import Store
 
-    store = Store(refill.look, refill.fetch, outdated_files)
+    store = Store(refill.look, refill.fetch)
     result = run(
         lambda approve, emit: use_case(
-            spec, file, approve=approve, adopt=takeover_password, store=store, exact=check
+            spec,
+            file,
+            approve=approve,
+            adopt=takeover_password,
+            store=store,
+            services=services_of(spec),
+            exact=check,
         )
     )
     text = partial(plan_text, before_question=False, everything=everything)

@@ -28,7 +28,7 @@ def update(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOp
     The exit status is 3 if a known flaw that needs no password remains.
     """
     spec = load_spec(file)
-    from redkeep.backup.hosts import set_up
+    from redkeep.backup.setup import BACKUPS
     from redkeep.usecases.update.command import update as use_case
 
     result = run(
@@ -38,7 +38,7 @@ def update(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOp
             approve=approve,
             emit=emit,
             show=lambda preview: err(_preview_text(preview)),
-            after=set_up,
+            backups=BACKUPS,
         ),
         yes=yes,
     )

@@ -74,8 +74,8 @@ query() {
     read_port "${1##*,}" "${TLS_CA-}" && port=$VALUE
     shift
     if [ -n "$CLI" ]; then
-        REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD \
-            exec "$TIMEOUT" "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
+        if [ -n "$GATE_USER$GATE_PASSWORD" ]; then export REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD; fi
+        exec "$TIMEOUT" "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
     else
         GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
             exec "$TIMEOUT" "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1

@@ -2,7 +2,8 @@
 # Applies the kernel settings and the firewall. Ignores kernel settings that cannot be changed, for example in a container.
 # Exits with 126 if the program GATE cannot be run.
 #
-# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN.
+# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD, WITH_NEW_KEEP_SERVICE.
+# Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN.
 # Units: FIREWALL_UNIT, KEEP_TIMER. List: STOPPED_TIMERS.
 set -e
 [ -x "$GATE" ] || exit 126
@@ -24,6 +25,7 @@ elif [ "$WITH_SYSTEMD" ] && [ -e "/etc/systemd/system/$FIREWALL_UNIT" ]; then
 fi
 if [ "$WITH_SYSTEMD" ]; then
     systemctl enable -q --no-reload "$KEEP_TIMER"
+    if [ "$WITH_NEW_KEEP_SERVICE" ]; then systemctl daemon-reload; fi
     { systemctl start "$KEEP_TIMER" 2>/dev/null && [ "$(systemctl show -p UnitFileState "$KEEP_TIMER")" = UnitFileState=enabled ]; } ||
         { systemctl daemon-reload; systemctl start "$KEEP_TIMER"; }
 fi

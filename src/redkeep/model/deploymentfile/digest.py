@@ -61,6 +61,8 @@ def digest(spec: Spec) -> str:
 def digests_without_operator_keys(spec: Spec) -> Iterator[str]:
     """Yields the digests that the file had before some of the keys were added that concern only the operator."""
     defaults = {name: field.default for name, field in Spec.model_fields.items() if OPERATOR in affects(name)}
+    if spec.hosts_alert:
+        del defaults["alerts"]
     added = [(name, default) for name, default in defaults.items() if getattr(spec, name) != default]
     for count in range(1, len(added) + 1):
         for removed in combinations(added, count):

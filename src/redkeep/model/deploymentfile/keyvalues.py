@@ -9,6 +9,7 @@ from typing import Any
 from redkeep.model.deploymentfile.affects import OPERATOR
 from redkeep.model.deploymentfile.digest import unrecorded
 from redkeep.model.deploymentfile.keypaths import affects, kinds_in, path_of
+from redkeep.model.deploymentfile.sections import AlertsSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.sizes import format_size
 
@@ -47,6 +48,7 @@ def spec_of(keys: KeyValues, edited: Spec) -> Spec | None:
     have written the record, so connect to no address in it.
     """
     wanted, present = _of_hosts(keys), key_values(edited)
+    sender = wanted.pop("alerts.from", None)  # the only key of its section that the plan reads
     document: dict[str, Any] = {}
     try:
         for key, text in wanted.items():
@@ -62,7 +64,10 @@ def spec_of(keys: KeyValues, edited: Spec) -> Spec | None:
         return None
     if _of_hosts(key_values(spec)) != wanted:
         return None
-    return spec.model_copy(update={name: value for name, value in edited if OPERATOR in affects(name)})
+    own = {name: value for name, value in edited if OPERATOR in affects(name)}
+    if sender or edited.alerts:
+        own["alerts"] = (edited.alerts or AlertsSpec()).model_copy(update={"from_": sender})
+    return spec.model_copy(update=own)
 
 
 def _of_hosts(keys: KeyValues) -> dict[str, str]:

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.affects import PER_COMPUTER
+from redkeep.model.deploymentfile.affects import EACH_HOST, PER_COMPUTER
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
@@ -294,7 +294,7 @@ class AlertsSpec(SpecModel):
         "the requests stop.",
     )
     language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")
-    from_: Literal["hosts"] | None = Field(
+    from_: Annotated[Literal["hosts"] | None, EACH_HOST] = Field(
         default=None,
         alias="from",
         description="hosts: the hosts send alerts themselves. Default: only redkeep watch sends them.",

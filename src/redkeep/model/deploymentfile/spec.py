@@ -246,6 +246,10 @@ class Spec(SpecModel):
         """Returns the line of the file that accepts this risk beside those that are accepted already."""
         return f"accept_risk: [{', '.join(dict.fromkeys((*self.accepted_risks, risk)))}]"
 
+    @property
+    def hosts_alert(self) -> bool:
+        return bool(self.alerts and self.alerts.from_hosts)
+
     def backs_up_writes(self, engine: Engine) -> bool:
         """Whether the hosts back up new writes every minute. This needs a multi-part append-only file."""
         scheduled = self.backup is not None and self.backup.every is not None

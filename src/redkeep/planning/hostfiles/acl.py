@@ -147,6 +147,8 @@ _SENTINEL_ON_SERVER_RULES = (
 _WATCH_RULES = (
     "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
 )
+#: With these, hosts tell each other what they have sent (``watch/hosts/marks.py``). The user cannot run a script.
+_MARK_RULES = " +script|load +script|exists"
 #: The prefix of the keys that the user ``watch`` may use for its test writes.
 PROBE = "redkeep:probe"
 
@@ -170,6 +172,7 @@ def server_users(
     mode: Mode,
     gate_rules: str,
     application: Application | None = None,
+    hosts_alert: bool = False,
 ) -> tuple[str, ...]:
     """Returns the lines of a server's aclfile. ``gate_rules`` are the rules of the user ``gate``."""
     # Imported here because it imports pydantic, which redkeep watch avoids.
@@ -196,7 +199,7 @@ def server_users(
         replication,
         user(SENTINEL, sentinel_rules, channels="&*"),
         user(GATE, gate_rules),
-        user(WATCH, _WATCH_RULES, keys=f"~{PROBE}*"),
+        user(WATCH, _WATCH_RULES + _MARK_RULES * hosts_alert, keys=f"~{PROBE}*"),
     )
 
 

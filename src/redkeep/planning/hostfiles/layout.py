@@ -5,6 +5,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   bin/gate                  the start gate: delays a start that could lose data
   bin/switchover, crashed   the scripts that run before a server stops, and after it has crashed
   bin/keep                  keeps a server's files when a full sync replaces them, in 6379/data/kept
+  bin/alerts, alerts/       looks for trouble and sends messages; its settings and the recipients' URLs
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
@@ -117,6 +118,20 @@ class Layout(Value):
     backup_owner = _Path("{base}/backup/owner")
     #: The section ``backup`` as it was applied last. A change of it is a step of the plan.
     backup_section = _Path("{base}/backup/section.json")
+    backup_credentials = _Path("{base}/backup/credentials")
+    #: Exist once a backup in the present store is verified, and while the last attempt has failed.
+    backup_proved = _Path("{base}/backup/proved")
+    backup_problem = _Path("{base}/backup/problem-due")
+    alerts_script = _Path("{base}/bin/alerts")
+    alerts_settings = _Path("{base}/alerts/settings")
+    #: The secret URLs (``watch/hosts/recipients.py``).
+    alerts_recipients = _Path("{base}/alerts/recipients")
+    alerts_heartbeat = _Path("{base}/alerts/heartbeat")
+    alerts_python = _Path("{base}/alerts/python")
+    #: Exists while this host's last attempt to send has failed.
+    alerts_failing = _Path("{base}/alerts/failing")
+    alerts_service = _Path("redkeep-{name}-alerts.service")
+    alerts_service_file = _Path("/etc/systemd/system/redkeep-{name}-alerts.service")
     supervise = _Path("{base}/bin/supervise")
     ca = _Path("{base}/tls/ca.crt")
     certificate = _Path("{base}/tls/node.crt")
@@ -166,6 +181,7 @@ class Layout(Value):
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.keep, self.keep_timer_file, self.keep_service_file),
+            *(self.alerts_script, self.alerts_settings, self.alerts_service_file),
             *(self.sysctl, self.tmpfiles, self.logrotate, self.needrestart, self.backup_section),
             *(self.firewall, self.firewall_unit_file, self.firewall_drop_in),
             *(self.with_iptables.firewall, self.with_iptables.firewall_drop_in),

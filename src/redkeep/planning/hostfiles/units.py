@@ -201,8 +201,10 @@ SystemCallErrorNumber=EPERM
 """
 
 
-def keep_units(layout: Layout, system: HostSystem = CURRENT_SYSTEM) -> dict[str, str]:
-    """Returns path -> text of the timer and the service that run ``hostscripts/keep`` every minute."""
+def keep_units(
+    layout: Layout, system: HostSystem = CURRENT_SYSTEM, *, alerts: bool = False
+) -> dict[str, str]:
+    """Returns path -> text of the timer and the services that run ``hostscripts/keep`` and ``alerts`` every minute."""
     timer = f"""\
 # Written by Redkeep.
 [Unit]
@@ -220,12 +222,13 @@ WantedBy=timers.target
     quiet = (
         "# Leaves the start and end of each run out of the journal.\nSyslogLevel=notice\nLogLevelMax=notice\n"
     )
+    wants = f"Wants={layout.alerts_service}\n" if alerts else ""
     service = f"""\
 # Written by Redkeep.
 [Unit]
 Description=Kept copies of {layout.name} (Redkeep)
 ConditionPathExists={layout.keep}
-
+{wants}
 [Service]
 Type=oneshot
 {rotate if system.selinux else ""}ExecStart={LAUNCHER} {layout.keep}
@@ -233,7 +236,21 @@ ExecStopPost={LAUNCHER} {layout.keep} --ended %n
 SyslogIdentifier=keep
 TimeoutStartSec=300
 {"" if system.is_old else quiet}"""
-    return {layout.keep_timer_file: timer, layout.keep_service_file: service}
+    alerts_service = f"""\
+# Written by Redkeep. {layout.keep_timer} starts it.
+[Unit]
+Description=Alerts of {layout.name} (Redkeep)
+ConditionPathExists={layout.alerts_script}
+
+[Service]
+Type=oneshot
+ExecStart={LAUNCHER} {layout.alerts_script}
+SyslogIdentifier=alerts
+TimeoutStartSec=300
+OOMScoreAdjust=500
+{"" if system.is_old else quiet}"""
+    texts = {layout.keep_timer_file: timer, layout.keep_service_file: service}
+    return texts | {layout.alerts_service_file: alerts_service} if alerts else texts
 
 
 def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:

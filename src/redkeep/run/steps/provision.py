@@ -10,13 +10,16 @@ from redkeep.hostscripts import invocation
 from redkeep.install import installers
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Installed
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
+from redkeep.model.topology import HostFacts
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.packageflaws import package_risk, package_verdict
-from redkeep.planning.provision import changed_files, stopped_timers
+from redkeep.planning.provision import changed_files, has_unwanted_alerts, stopped_timers
 from redkeep.run.context import Context
 from redkeep.run.steps.datafolder import save_again
 
@@ -85,9 +88,11 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
     """Sets up the user, folders, kernel settings, and the files that all nodes of the host share."""
     session, facts = context.host(host.name), context.observed.facts.get(host.name)
     await session.run(_prepare_script(host, nodes, facts.data_dir.root if facts and facts.data_dir else ""))
+    if facts and has_unwanted_alerts(host, facts):
+        await session.run(remove_alerts_script(host.layout, systemd=host.systemd))
     await session.write(host.files)
     try:
-        await session.run(_activate_script(host, stopped_timers(context.spec, host, facts) if facts else []))
+        await session.run(_activate_script(context.spec, host, facts))
     except CommandFailed as error:
         if error.status != _NOT_RUNNABLE:
             raise
@@ -120,8 +125,9 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...], data_root
     )
 
 
-def _activate_script(host: DesiredHost, timers: list[str]) -> str:
+def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> str:
     layout, paths = host.layout, {f.path for f in host.files}
+    replaced = {f.path for f in changed_files(host.files, facts) if facts and f.path in facts.digests}
     return invocation(
         "setup/activate",
         GATE=layout.gate,
@@ -134,7 +140,8 @@ def _activate_script(host: DesiredHost, timers: list[str]) -> str:
         FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
         KEEP_TIMER=layout.keep_timer,
-        STOPPED_TIMERS=timers,
+        WITH_NEW_KEEP_SERVICE=layout.keep_service_file in replaced,
+        STOPPED_TIMERS=stopped_timers(spec, host, facts) if facts else [],
     )
 
 

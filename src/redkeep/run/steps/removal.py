@@ -16,6 +16,7 @@ from redkeep.model.lossnotices import missing_writes
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
 from redkeep.run.backuphooks import pass_on_owner
 from redkeep.run.context import Context
@@ -215,7 +216,7 @@ async def clean_host(context: Context, step: Step) -> None:
     layout = context.fleet.layout
     await pass_on_owner(context, step.host)
     script = [
-        *([remove_units_script(layout)] if context.fleet.systemd else []),
+        remove_units_script(layout) if context.fleet.systemd else remove_alerts_script(layout, systemd=False),
         invocation("removal/base", BASE=layout.base, ARCHIVE=_removed_data_folder(layout)),
         remove_user_script(layout),
     ]
@@ -223,11 +224,12 @@ async def clean_host(context: Context, step: Step) -> None:
 
 
 def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the systemd units for scheduled backups, kept copies and outdated servers."""
+    """Returns a script that removes the systemd units for backups, alerts, kept copies and outdated servers."""
     units = f"redkeep-{layout.name}-backup"
     return (
         f"systemctl disable -q --now {units}.timer {units}-writes.timer 2>/dev/null; "
         f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
+        f"{remove_alerts_script(layout, systemd=True)}; "
         f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
         f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit}; "
         f"rm -f {layout.keep_timer_file} {layout.keep_service_file} "

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -57,6 +57,14 @@ from redkeep.usecases.apply.preflight import raise_for_errors, run_preflight
 from redkeep.usecases.apply.removals import check_removals, fence_lost_hosts, stop_old_servers
 from redkeep.usecases.apply.risks import confirm_risks
 from redkeep.usecases.apply.runplan import run_plan, silent_servers, wait_for_checks
+from redkeep.usecases.apply.services import (
+    AskSecret,
+    Outcome,
+    Service,
+    ask_for_passwords,
+    gather_secrets,
+    set_up_all,
+)
 from redkeep.usecases.apply.survivingdata import Store
 from redkeep.usecases.apply.withouthosts import (
     missed_now,
@@ -68,9 +76,6 @@ from redkeep.usecases.endpoint import (
 )
 from redkeep.usecases.update.brokenpackage import undo_broken_packages
 from redkeep.usecases.url import Endpoint, application_lines, endpoints
-
-#: Hook that runs once the hosts match the deployment file. ``backup/`` uses it to install its timers.
-AfterHook = Callable[[Session, State, Emit], Awaitable[None]]
 
 
 class ApplyOptions(Value):
@@ -116,6 +121,15 @@ class ApplyResult(Verified, Value):
     health: Health | None = None
     #: the hosts that were off
     left_out: tuple[str, ...] = ()
+    outcomes: tuple[Outcome, ...] = ()
+
+    @property
+    def not_set_up(self) -> list[dict[str, str]]:
+        return [
+            {"service": outcome.name, "what": error.what, "where": error.where, "next": error.next}
+            for outcome in self.outcomes
+            for error in outcome.errors
+        ]
 
     @property
     def problems(self) -> tuple[str, ...]:
@@ -132,6 +146,7 @@ class ApplyResult(Verified, Value):
             "endpoints",
             "application",
             "left_out",
+            "not_set_up",
         )
 
 
@@ -143,11 +158,14 @@ async def apply(
     approve: Approve,
     emit: Emit,
     show: ShowPlan = lambda _: None,
-    after: AfterHook | None = None,
+    services: Sequence[Service] = (),
+    ask: AskSecret | None = None,
     store: Store | None = None,
 ) -> ApplyResult:
     """Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or the error of a step."""
     started = options.sessions.begun if options.sessions else time.monotonic()
+    if ask:
+        await ask_for_passwords(spec, file, ask)
     async with (
         options.open(spec, file, approve) as deployment,
         contact_removed(deployment, options.lost) as removed,
@@ -155,6 +173,7 @@ async def apply(
         run = _Run(deployment, removed, approve, emit, show, store)
         state = await run.observe(options.request)
         state, plan = await run.plan(state)
+        await gather_secrets(services, deployment, state, ask)
         checks: list[Check] = []
         if not plan and not deployment.rotating:  # steps can become necessary while the servers get ready
             state, plan, checks = await run.wait_until_ready(state)
@@ -167,9 +186,9 @@ async def apply(
         else:
             await run.record_without_steps(state, checks)
         await run.save_members(state)
-        if after and (not has_work or all(c.ok for c in checks)):
-            await after(deployment, state, emit)
-        return await _result(deployment, state, started, done, checks)
+        is_ready = not has_work or all(c.ok for c in checks)
+        outcomes = await set_up_all(services if is_ready else (), deployment, state, emit)
+        return await _result(deployment, state, started, done, checks, outcomes)
 
 
 @dataclass
@@ -268,7 +287,9 @@ class _Run:
     async def record_without_steps(self, state: State, checks: list[Check]) -> None:
         """Updates the hosts' records, for example after a command was interrupted behind its last step."""
         deployment, unfinished = self.deployment, self.deployment.unfinished
-        if deployment.edit.waits:  # a new `backup:` needs programs, but no step
+        if (
+            deployment.edit.waits or deployment.spec.hosts_alert
+        ):  # a new heartbeat needs programs, but no step
             found = await lacks(deployment, state, None)
             raise_for_errors([lack.finding for lack in found])
             await self.install(state, None, [lack for lack in found if lack.blocks])
@@ -292,11 +313,16 @@ class _Run:
 
 
 async def _result(
-    deployment: Session, state: State, started: float, done: list[StepResult], checks: list[Check]
+    deployment: Session,
+    state: State,
+    started: float,
+    done: list[StepResult],
+    checks: list[Check],
+    outcomes: tuple[Outcome, ...],
 ) -> ApplyResult:
     assessment, _ = await asyncio.gather(assess(deployment, state, stale=True), deployment.end_changes())
     return ApplyResult(
-        bool(done),
+        bool(done) or any(outcome.is_new for outcome in outcomes),
         time.monotonic() - started,
         tuple(done),
         tuple(checks),
@@ -307,6 +333,7 @@ async def _result(
         else (),
         assessment.health,
         tuple(sorted(state.request.left_out)),
+        outcomes,
     )
 
 

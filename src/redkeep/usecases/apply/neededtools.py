@@ -85,6 +85,7 @@ def _purposes(deployment: Session, state: State, name: str) -> list[str]:
         "backups with TLS": spec.backup
         and (state.tls.on or state.tls.goal)
         and (spec.mode == "sentinel" or (engine.flavor == "valkey" and engine.version.major >= 9)),
+        "alerts.heartbeat": spec.alerts and spec.alerts.from_hosts and spec.alerts.heartbeat,
         "the append-only file": spec.aof,
         "data_dir": spec.data_dir_of(name),
         "taking over servers": state.request.takes_over,

@@ -71,6 +71,7 @@ from redkeep.usecases.apply.pending import pending_work
 from redkeep.usecases.apply.plannotes import application_impact, plan_notes, roles_after_plan
 from redkeep.usecases.apply.preflight import PATH_RULES, run_preflight
 from redkeep.usecases.apply.risks import risk_findings
+from redkeep.usecases.apply.services import Service, gather_secrets, missing_findings
 from redkeep.usecases.apply.survivingdata import Store
 from redkeep.usecases.endpoint import require_proxies_for
 from redkeep.usecases.growth import clients_to_move, cluster_warnings
@@ -187,6 +188,7 @@ async def plan(
     approve: Approve,
     adopt: str | None = None,
     store: Store | None = None,
+    services: Sequence[Service] = (),
     exact: bool = False,
 ) -> PlanReport:
     """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step.
@@ -226,6 +228,7 @@ async def plan(
         problems = [lack.finding for lack in await lacks(deployment, state, report.plan)]
         problems += [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
         problems += risk_findings(deployment, state, report.plan)
+        problems += missing_findings(await gather_secrets(services, deployment, state))
         data = await store.lines(deployment, state, report.plan) if store else ()
         if unset:
             note = tr(
@@ -233,8 +236,9 @@ async def plan(
                 variables=listed(unset),
             )
             report = replace(report, notes=(*report.notes, note))
-        if store and store.outdated and not report.pending:
-            report = replace(report, pending=await store.outdated(deployment, state))
+        if not report.pending:
+            pending = [line for service in services for line in await service.outdated(deployment, state)]
+            report = replace(report, pending=tuple(pending))
         return replace(report, problems=tuple(problems), data=data)
 
 

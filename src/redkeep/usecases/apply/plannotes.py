@@ -67,6 +67,16 @@ def plan_notes(
     for step in steps:
         if step.action == "replace-primary":
             yield from change_of_primary(state.desired, step.args["lost"], step.node)
+    if spec.alerts and spec.alerts.from_hosts and len(spec.hosts) == 1:
+        yield (
+            tr(
+                "a single host cannot report its own death: only the service behind alerts.heartbeat tells you of it"
+            )
+            if spec.alerts.heartbeat
+            else tr(
+                "a single host cannot report its own death: the only way to hear of it is alerts.heartbeat"
+            )
+        )
     yield limit_note(spec, state.placement, observed)
     yield neighbour_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():

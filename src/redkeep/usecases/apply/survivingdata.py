@@ -33,8 +33,6 @@ class Store:
 
     look: Look
     fetch: Fetch
-    #: for ``plan``: returns a line for each host whose files for backups ``apply`` would write again
-    outdated: Callable[[Session, State], Awaitable[tuple[str, ...]]] | None = None
     _seconds: dict[int, int] = field(default_factory=dict)
     _accepted_as_empty: set[int] = field(default_factory=set)
 

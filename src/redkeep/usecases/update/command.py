@@ -37,10 +37,10 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
 from redkeep.run.steps.packages import is_unproven, undo_package
 from redkeep.run.verify import Check, Verified
-from redkeep.usecases.apply.command import AfterHook
 from redkeep.usecases.apply.engine import settle_engine
 from redkeep.usecases.apply.plan import PlanReport, plan_report, with_script_notes
 from redkeep.usecases.apply.runplan import run_plan, wait_for_checks
+from redkeep.usecases.apply.services import Service
 from redkeep.usecases.update.brokenpackage import undo_broken_packages
 from redkeep.usecases.update.choice import choose
 
@@ -68,7 +68,7 @@ class UpdateResult(Verified, Value):
 
 
 async def update(
-    spec: Spec, file: Path, *, approve: Approve, emit: Emit, show: Callable[[Preview], None], after: AfterHook
+    spec: Spec, file: Path, *, approve: Approve, emit: Emit, show: Callable[[Preview], None], backups: Service
 ) -> UpdateResult:
     """Raises ``RefusedError`` for a deployment that is not ok, and, after the restarts, for a fix that the file prevents."""
     started = time.monotonic()
@@ -109,7 +109,16 @@ async def update(
                 await _undo_unproven(deployment, before, chosen.request.packages, approve, emit)
                 raise
             if chosen.request.engine != before.request.engine and all(check.ok for check in checks):
-                await after(deployment, state, emit)
+                for failed in (await backups.set_up(deployment, state, emit)).errors:
+                    emit(
+                        Note(
+                            tr(
+                                "warning  backups are not set up: {what}. {next}",
+                                what=failed.what,
+                                next=failed.next,
+                            )
+                        )
+                    )
             state, software = await state_and_software(deployment, thorough=True)
             updates = known_updates(deployment, state, software, learned)
         if chosen.obstacle and all(check.ok for check in checks):

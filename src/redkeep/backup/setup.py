@@ -1,0 +1,122 @@
+"""What ``plan`` and ``apply`` do about backups. ``hosts.py`` installs the files."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shlex
+import time
+
+from redkeep.backup.hostfiles import differing, program_files, settings_file, timer_files
+from redkeep.backup.hosts import APPLY_TIMEOUT_S, install_script, read_owner, script_on, server_hosts
+from redkeep.backup.notices import owner_notices
+from redkeep.backup.reading import read_catalog
+from redkeep.backup.timer import remove_timers_command
+from redkeep.errors import RedkeepError
+from redkeep.install import rclone, runtime
+from redkeep.messages import joined, tr
+from redkeep.model.events import Emit, Note
+from redkeep.model.finding import listed
+from redkeep.planning.derive import State
+from redkeep.run.backuptimes import record_problem
+from redkeep.run.session import Session
+from redkeep.state.secrets.passwords import BACKUP
+from redkeep.usecases.apply.services import Outcome, Secret, Service
+
+#: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
+_SET_UP = "during apply: "
+
+
+async def _missing(deployment: Session, state: State) -> list[Secret]:
+    section, layout = deployment.spec.backup, deployment.layout
+    present = {path for facts in state.observed.facts.values() for path in facts.existing_paths}
+    has_keys = layout.backup_credentials in present
+    never_worked = layout.backup_problem in present and layout.backup_proved not in present
+    is_moving = any(change.key in ("backup.to", "backup.environment") for change in deployment.edit.changes)
+    if section is None or (has_keys and not (never_worked or is_moving)):
+        return []
+    return [
+        Secret(name, "backup.environment", has_keys)
+        for name in section.environment
+        if not os.environ.get(name)
+    ]
+
+
+async def _outdated(deployment: Session, state: State) -> tuple[str, ...]:
+    """Returns a line for each host on which ``apply`` would write files for backups. Changes nothing."""
+    if deployment.spec.backup is None:
+        return ()
+    try:
+        owner = await read_owner(deployment)
+    except RedkeepError as error:  # apply runs its steps all the same
+        return (joined(": ", (error.where, error.what)),)
+
+    async def line(name: str) -> str:
+        host = deployment.fleet.hosts[name]
+        program = await rclone.find(host, state.observed.facts[name])
+        files = [*program_files(deployment.layout), *timer_files(deployment, state, name)]
+        files += [settings_file(deployment, state, name, owner, program)] if owner and program else []
+        paths = [file.path for file in await differing(host, files)]
+        paths += [deployment.layout.backup_owner] * (not owner) + ["rclone"] * (not program)
+        return tr("install for backups on {host}: {files}", host=name, files=listed(paths)) if paths else ""
+
+    names = {node.host for node in state.desired.servers} & state.observed.facts.keys()
+    return tuple(filter(None, await asyncio.gather(*map(line, sorted(names)))))
+
+
+async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
+    """A store that has a verified backup and fails now is a fault of the store. Only that is a warning, and no error."""
+    backup_spec, layout = deployment.spec.backup, deployment.layout
+    if backup_spec is None:
+        if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
+            command = remove_timers_command(layout)
+            await asyncio.gather(*(host.run(command) for host in deployment.fleet.reachable_hosts.values()))
+        return Outcome("backups")
+    try:
+        owner = await install_script(deployment, state, emit, start=True)
+    except RedkeepError as error:
+        return Outcome("backups", errors=(error,))
+    await _prepare_restores(deployment, state, emit)
+    first = script_on(deployment, server_hosts(state)[0], APPLY_TIMEOUT_S)
+    try:
+        catalog = await read_catalog(first, owner)
+        for text in owner_notices(catalog, backup_spec.every, time.time()):
+            emit(Note(text))
+        await first.run("announce")
+    except RedkeepError as error:
+        with contextlib.suppress(RedkeepError):
+            await record_problem(deployment, first.host.name, f"{_SET_UP}{error.what}")
+        proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
+        if not any(
+            isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)
+        ):
+            return Outcome("backups", errors=(error,))
+        warning = tr(
+            "warning  backups will fail on {host}: {what}. {next}",
+            host=first.host.name,
+            what=error.what,
+            next=error.next,
+        )
+        emit(Note(warning))
+        return Outcome("backups")
+    problem = shlex.quote(layout.backup_problem)
+    mended = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
+    had_settings = any(
+        layout.backup_settings in facts.existing_paths for facts in state.observed.facts.values()
+    )
+    return Outcome("backups", is_new=mended.ok or not had_settings, is_unused=not catalog.backups)
+
+
+async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> None:
+    """Copies what the job of a restore needs, so that a restore does not wait for it. A restore tries it again."""
+
+    async def prepare(name: str) -> None:
+        with contextlib.suppress(RedkeepError):
+            host, facts = deployment.fleet.hosts[name], state.observed.facts[name]
+            await runtime.install(host, facts, lambda text: emit(Note(text)))
+
+    await asyncio.gather(*(prepare(h.name) for h in deployment.spec.hosts if h.name in state.observed.facts))
+
+
+BACKUPS = Service(_missing, _outdated, set_up)

@@ -1,0 +1,154 @@
+#!/usr/bin/env bash
+# Looks for trouble in the whole deployment, and starts watch/hosts/deliver.py if it has changed (docs/alerts.md).
+#
+# alerts                 one look; the minute timer runs it
+# alerts --planned       runs when a command releases the lock: notes the primaries that the command has left
+# alerts --heartbeat     requests the URL of the curl configuration on standard input, and prints the reply
+#
+# A look is a list of lines "KIND SUBJECT VALUE...". Only a change of kinds and subjects is news:
+#   primary SHARD NODE                      no trouble; a change of NODE gives: failover NODE FORMER_NODE
+#   no-writes SHARD NODE STATE              STATE is as in servers.sh
+#   node-down NODE STATE
+#   memory-full SHARD NODE USED LIMIT       in bytes
+#   disk-full HOST FREE SIZE                in bytes
+#   backup-overdue - snapshot|writes TIME   the Unix time of the last one
+#   backup-lost - TIME
+#   missing-writes NODE/ID                  a kept copy
+#
+# The folder WORK is in memory, so that a full disk stops no message. It has these files:
+#   seen      the look that was last passed on; alerts/looked is its copy for the next boot
+#   times     the time of the last look, and that of the first one after a pause
+#   planned   the primaries after the last command
+#   held      since when which news waits for the end of a planned change
+#   done      exists unless deliver.py has work left
+# SC2153: the settings file assigns these variables.
+# shellcheck disable=SC2153
+set -u
+
+#include lib/client.sh
+
+#include lib/records.sh
+
+#include alerts/lines.sh
+
+#include alerts/servers.sh
+
+#include alerts/host.sh
+
+#include alerts/planned.sh
+
+# News counts if a second look has it too. By then, a failover or a restart has usually ended.
+CONFIRM_SECONDS=20
+# After this time without a look, the host was off or frozen.
+PAUSE_SECONDS=150
+
+# look_at_servers: root does not read what servers reply.
+look_at_servers() {
+    local as_user=()
+    if [ "$EUID" = 0 ] && [ -n "$SERVICE_USER" ]; then
+        as_user=(setpriv --reuid="$SERVICE_USER" --regid="$SERVICE_USER" --clear-groups)
+    fi
+    "${as_user[@]}" "$BASH" "$SELF" --servers "$SEEN" 3<"$BASE/alerts/settings" 8>&-
+}
+
+# look: sets LOOK, and NEWS to the kinds and subjects in which it differs from SEEN.
+look() {
+    printf -v NOW '%(%s)T' -1
+    PAUSE=0
+    if [ "$LOOKED" != 0 ] && [ $((NOW - LOOKED)) -gt $PAUSE_SECONDS ]; then PAUSE=$((NOW - LOOKED)) AWAKE=$NOW; fi
+    if [ "$NOW" -lt "$AWAKE" ]; then AWAKE=0; fi
+    LOOK=$(look_at_servers) || exit 1
+    LOOK+=$'\n'$(look_at_host "$LOOK")
+    if is_migrating; then LOOK=$(grep -E '^(node-down|disk-full) ' <<<"$LOOK"); fi
+    NEWS=$(differences "$SEEN" "$LOOK")
+}
+
+heartbeat() { curl -q --config - --silent --fail --location --globoff --max-time 15 --proto '=http,https'; }
+
+# A copy of a host must not speak for the deployment (gate/address.sh).
+is_copy() {
+    local marks=("$BASE"/*/data/gate.waits)
+    [ -e "${marks[0]}" ] && grep -qsx address "${marks[@]}"
+}
+
+# confirm: looks again. Fails unless some of the first look's news has lasted, or a primary was replaced.
+confirm() {
+    local first=$NEWS word
+    sleep $((SECONDS < CONFIRM_SECONDS - 5 ? CONFIRM_SECONDS - SECONDS : 5))
+    look
+    for word in $NEWS; do
+        if [[ $word == primary,* || " $first " == *" $word "* ]]; then return 0; fi
+    done
+    return 1
+}
+
+deliver() {
+    local failovers
+    failovers=$(failovers "$(expected_primaries)" "$LOOK")
+    if [ -n "$failovers" ] || has_trouble "$NEWS" || [ ! -e "$WORK/done" ]; then
+        rm -f "$WORK/done"
+        "$BASE/alerts/python" redkeep.watch.hosts.deliver "$BASE" "$PAUSE" <<<"$LOOK"$'\n'"$failovers" 8>&-
+        case $? in
+            0) : >"$WORK/done" ;;
+            3) ;; # it has stored what it could not send
+            *) : >"$BASE/alerts/failing"; return 1 ;;
+        esac
+    fi
+    SEEN=$LOOK
+    printf %s "$SEEN" >"$WORK/seen"
+}
+
+main() {
+    if [ -s "$BASE/alerts/heartbeat" ]; then heartbeat <"$BASE/alerts/heartbeat" >/dev/null 8>&- & fi
+    LOOKED=0 AWAKE=0
+    if [ -s "$WORK/times" ]; then
+        read -r LOOKED AWAKE <"$WORK/times"
+    elif [ -e "$BASE/alerts/looked" ]; then
+        LOOKED=$(stat -c %Y "$BASE/alerts/looked")
+        cp -p "$BASE/alerts/looked" "$WORK/seen"
+    fi
+    if [ -e "$WORK/seen" ]; then IFS= read -r -d '' SEEN <"$WORK/seen"; fi
+    look
+    if ! has_trouble "$NEWS" && [ -z "$(failovers "$(expected_primaries)" "$LOOK")" ]; then
+        deliver
+    elif ! is_held && confirm && ! is_held; then
+        deliver
+    fi
+    if [ -z "$NEWS" ] && [ -e "$WORK/held" ]; then rm "$WORK/held"; fi
+    echo "$NOW $AWAKE" >"$WORK/times"
+    { printf %s "$SEEN" >"$BASE/alerts/looked"; } 2>/dev/null
+    wait
+}
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
+if [ "${1-}" = --servers ]; then
+    IFS= read -r -d '' -u 3 settings
+    eval "$settings"
+    exec 3<&-
+    SEEN=$2
+    ask_servers
+    exit 0
+fi
+if [ "${1-}" = --heartbeat ]; then
+    heartbeat
+    exit
+fi
+BASE=${SELF%/*/*}
+if [ ! -e "$BASE/alerts/recipients" ] || [ -e "$BASE/taken-down" ] || is_copy; then exit 0; fi
+# shellcheck source=/dev/null
+. "$BASE/alerts/settings"
+umask 077
+if [ ! -d "$WORK" ]; then
+    mkdir -p "$WORK"
+    # After a boot, deliver.py must run only if it has stored trouble.
+    if [ ! -e "$BASE/alerts/ledger" ]; then : >"$WORK/done"; fi
+fi
+export TMPDIR=$WORK
+SEEN=
+if [ "${1-}" = --planned ]; then
+    note_planned
+    exit
+fi
+exec 8>>"$WORK/lock"
+flock -n 8 || exit 0
+main

@@ -1,0 +1,207 @@
+# ---------------------------------------------------------------- what the nodes say
+# Each query costs a process and a TLS handshake, so there are as few as possible. None causes an error on a healthy
+# server, because `redkeep check` would blame that on an application.
+#
+# The arrays have one index for each node. A STATE is: up, stopped (the host refuses the connection), silent, or the code
+# of the node's error, such as LOADING.
+
+# Percent of maxmemory at which the trouble begins (NEARLY_FULL in planning/writewarnings.py), and below which it ends.
+FULL_PERCENT=90 ROOM_PERCENT=85
+# A full server accepts a write now and then. Its outage lasts until it is below this percent of maxmemory.
+WRITABLE_PERCENT=98
+
+# read_state REPLY: sets VALUE to the state that a reply shows.
+read_state() {
+    local error=$'\n''(-|AUTH failed: )?(WRONGPASS|NOAUTH|NOPERM|LOADING|BUSY|OOM|MISCONF|NOREPLICAS|CLUSTERDOWN|READONLY|ERR) '
+    if [[ $1 == *$'\n'loading:1* ]]; then
+        VALUE=LOADING
+    elif [[ $'\n'${1:0:200} =~ $error ]]; then
+        VALUE=${BASH_REMATCH[2]}
+    else
+        case $1 in
+            *'Connection refused'* | *$'/voter.conf\n'*) VALUE=stopped ;;
+            '' | 'Could not '* | 'Error: '* | *'/dev/tcp/'*) VALUE=silent ;;
+            *) VALUE=up ;;
+        esac
+    fi
+}
+
+# begin_query INDEX COMMAND...: sends a command to a node, and does not wait. Sentinels have no user for us, and their
+# refusal is answer enough.
+begin_query() {
+    local fd index=$1
+    shift
+    if [ "${SHARDS[index]}" = - ]; then
+        exec {fd}< <(CLI_OPTIONS=("${TLS_OPTIONS[@]}") && GATE_USER='' GATE_PASSWORD='' query "${ADDRESSES[index]}" PING)
+    else
+        exec {fd}< <(query "${ADDRESSES[index]}" "$@")
+    fi
+    ASKED[index]=$fd
+}
+
+# end_queries: sets ANSWERS and STATES of the nodes that were asked.
+end_queries() {
+    local index fd text
+    for index in "${!ASKED[@]}"; do
+        fd=${ASKED[index]} text=
+        IFS= read -r -N $((2 ** 20)) -u "$fd" text
+        exec {fd}<&-
+        read_state "$text"
+        ANSWERS[index]=$text STATES[index]=$VALUE
+    done
+    ASKED=()
+}
+
+# find_primary: without a Cluster. Of several primaries, the one with the most replicas counts, and then the last one seen.
+find_primary() {
+    local index last='' best=-1 score
+    if was_seen primary 0; then last=$VALUE; fi
+    for index in "${!NAMES[@]}"; do begin_query "$index" INFO; done
+    end_queries
+    for index in "${!NAMES[@]}"; do
+        score=-1
+        if [ "${STATES[index]}" = up ] && field_is role master "${ANSWERS[index]}"; then
+            read_number connected_slaves "${ANSWERS[index]}"
+            score=$((2 * ${VALUE:-0} + 1))
+        fi
+        if [ "${NAMES[index]}" = "$last" ]; then score=$((score + 1)); fi
+        if [ $score -gt $best ]; then
+            best=$score KEYS=()
+            KEYS[index]=0
+        fi
+    done
+    if [ $best = -1 ]; then echo "no-writes 0 - none"; fi
+    for index in "${!KEYS[@]}"; do
+        if [ $best = 0 ] && [ "${STATES[index]}" = up ]; then STATES[index]=READONLY; fi
+    done
+}
+
+# read_cluster: sets VALUE to the CLUSTER NODES of the first server, which is on this host, or else of any other.
+read_cluster() {
+    local index
+    begin_query 0 CLUSTER NODES
+    end_queries
+    if ! has_slots "${ANSWERS[0]}"; then
+        for ((index = 1; index < ${#NAMES[@]}; index++)); do begin_query $index CLUSTER NODES; done
+        end_queries
+    fi
+    for index in "${!ANSWERS[@]}"; do
+        VALUE=${ANSWERS[index]}
+        if has_slots "$VALUE"; then return 0; fi
+    done
+    return 1
+}
+
+has_slots() { [[ $1 == *'connected '[0-9]* ]]; }
+
+# read_key: sets VALUE to the number of a key in the slots of the last read_node; empty if PROBE_KEYS has none.
+read_key() {
+    local range place step=$((16384 / ${#PROBES[@]}))
+    VALUE=
+    for range in "${NODE_SLOTS[@]}"; do
+        place=$(((${range%-*} + step - 1) / step))
+        if [ $((place * step)) -le "${range#*-}" ]; then VALUE=${PROBES[place]-}; return; fi
+    done
+}
+
+# find_primaries: in a Cluster. Asks only the servers that are in doubt, and the primaries of this host's shards.
+find_primaries() {
+    local index line lines healthy=() IFS=$IFS
+    if ! read_cluster; then
+        for index in "${!NAMES[@]}"; do
+            if ! was_seen primary "${SHARDS[index]}"; then
+                echo "no-writes ${SHARDS[index]} - none"
+            elif [ "$VALUE" = "${NAMES[index]}" ]; then
+                KEYS[index]=
+            fi
+        done
+        return
+    fi
+    IFS=$'\n'
+    # shellcheck disable=SC2206 # a here-string might need room on a disk
+    lines=($VALUE)
+    IFS=$' \t\n'
+    for line in "${lines[@]}"; do
+        if ! read_node "$line"; then continue; fi
+        for index in "${!NAMES[@]}"; do
+            if [[ ${ALIASES[index]} != *"|$NODE_ADDRESS|"* ]]; then continue; fi
+            if ! node_is_failing && [ "$NODE_LINK,$NODE_PING_SENT" = connected,0 ]; then healthy[index]=yes; fi
+            if node_owns_slots; then
+                read_key
+                KEYS[index]=$VALUE
+            fi
+        done
+    done
+    set -f # read_node has ended it
+    for index in "${!NAMES[@]}"; do
+        if [ "${STATES[index]-up}" != up ]; then
+            continue
+        elif [ -z "${healthy[index]-}" ] || was_seen node-down "${NAMES[index]}"; then
+            begin_query "$index" INFO
+        elif [ -n "${KEYS[index]+yes}" ] && { is_own "${SHARDS[index]}" || was_seen no-writes "${SHARDS[index]}"; }; then
+            begin_query "$index" INFO
+        fi
+    done
+    end_queries
+}
+
+is_own() { [[ $OWN_SHARDS == *" $1 "* ]]; }
+
+# read_fullness INFO: sets USED, LIMIT and PERCENT. PERCENT is 0 for a server that evicts keys, or has no limit.
+read_fullness() {
+    PERCENT=0
+    if ! read_number used_memory "$1"; then return 1; fi
+    USED=$VALUE
+    read_number maxmemory "$1"
+    LIMIT=${VALUE:-0}
+    read_field maxmemory_policy "$1"
+    if [[ $LIMIT != 0 && $VALUE != allkeys-* && ($VALUE == noeviction || $1 != *,expires=[1-9]*) ]]; then
+        PERCENT=$((USED * 100 / LIMIT))
+    fi
+}
+
+# judge_primary INDEX INFO: prints the lines of its shard. The line "data SHARD BYTES" is for look_at_disks.
+judge_primary() {
+    local shard=${SHARDS[$1]} node=${NAMES[$1]} state=${STATES[$1]-up} limit=$FULL_PERCENT
+    echo "primary $shard $node"
+    if was_seen memory-full "$shard"; then limit=$ROOM_PERCENT; fi
+    if ! read_fullness "$2"; then
+        repeat_line memory-full "$shard"
+        repeat_line data "$shard"
+    elif is_own "$shard"; then
+        echo "data $shard $USED"
+        if [ "$PERCENT" -ge $limit ]; then echo "memory-full $shard $node $USED $LIMIT"; fi
+    fi
+    if [ "$PERCENT" -ge $WRITABLE_PERCENT ] && was_seen no-writes "$shard" && [[ $VALUE == *' OOM' ]]; then state=OOM; fi
+    if [ "$state" != up ]; then echo "no-writes $shard $node $state"; fi
+}
+
+# ask_servers: prints the lines about nodes and shards. NODES has a word NAME=SHARD=ADDRESS=|ALIAS|... for each node.
+ask_servers() {
+    local word index infos=()
+    set -f
+    # KEYS has the number of a key for the test write of each primary.
+    NAMES=() SHARDS=() ADDRESSES=() ALIASES=() STATES=() ANSWERS=() ASKED=() KEYS=() OWN_SHARDS=' '
+    # shellcheck disable=SC2206 # numbers
+    PROBES=($PROBE_KEYS)
+    TLS_OPTIONS=(${TLS_CA:+--tls --cacert "$TLS_CA"})
+    CLI_OPTIONS=(--user "$GATE_USER" "${TLS_OPTIONS[@]}")
+    for word in $NODES; do
+        # shellcheck disable=SC2086 # splits the word
+        set -- ${word//=/ }
+        NAMES+=("$1") SHARDS+=("$2") ADDRESSES+=("$3") ALIASES+=("$4")
+        if [ "${1%:*}" = "$HOST" ]; then OWN_SHARDS+="$2 "; fi
+    done
+    if [ "$MODE" = cluster ]; then find_primaries; else find_primary; fi
+    for index in "${!STATES[@]}"; do
+        case ${STATES[index]} in stopped | silent | LOADING) echo "node-down ${NAMES[index]} ${STATES[index]}" ;; esac
+    done
+    for index in "${!KEYS[@]}"; do
+        infos[index]=${ANSWERS[index]-}
+        if [ "${STATES[index]-up}" = up ] && [ -n "${KEYS[index]}" ]; then
+            begin_query "$index" SETRANGE "redkeep:probe:${KEYS[index]}" 0 ''
+        fi
+    done
+    end_queries
+    for index in "${!KEYS[@]}"; do judge_primary "$index" "${infos[index]}"; done
+}

@@ -1,0 +1,113 @@
+"""What the hosts do besides running servers: backups and alerts. ``apply`` sets them up after its last step."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Literal
+
+from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Emit
+from redkeep.model.finding import Command, Finding, by_key
+from redkeep.model.values import Value
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
+from redkeep.state.secrets import entered
+from redkeep.state.secrets.passwords import unset_variables
+
+
+class Secret(Value):
+    """An environment variable that the deployment file names."""
+
+    variable: str
+    #: where the file names it
+    key: Literal["backup.environment", "alerts.to", "alerts.heartbeat", "passwords"]
+    #: whether the hosts have a value, which has never worked
+    is_doubted: bool = False
+
+
+class Outcome(Value):
+    name: Literal["backups", "alerts"]
+    #: whether the hosts have begun to use a store or a recipient
+    is_new: bool = False
+    #: what could not be set up
+    errors: tuple[RedkeepError, ...] = ()
+    #: whether the store has no backup. If it has those of lost hosts, a restore comes before a first backup.
+    is_unused: bool = False
+
+
+class Service(Value):
+    #: returns the secrets that neither this process nor the hosts have
+    missing: Callable[[Session, State], Awaitable[list[Secret]]]
+    #: for ``plan``: returns a line for each host on which ``set_up`` would change something
+    outdated: Callable[[Session, State], Awaitable[tuple[str, ...]]]
+    set_up: Callable[[Session, State, Emit], Awaitable[Outcome]]
+
+
+#: Returns an empty string if the user skips the question.
+AskSecret = Callable[[Secret], Awaitable[str]]
+
+
+def not_set(variable: str) -> str:
+    return tr("the environment variable {name} is not set", name=variable)
+
+
+def exporting(variables: Sequence[str]) -> str:
+    return "; ".join(f"read -rs {name} && export {name}" for name in variables)
+
+
+def missing_findings(secrets: Sequence[Secret]) -> list[Finding]:
+    """Warnings only: a missing key must not keep ``apply`` from ending an outage."""
+    return [
+        Finding(
+            rule="plan-secret",
+            severity="warning",
+            subject=key,
+            evidence=tr("not set here, and not on the hosts: {variables}", variables=", ".join(names)),
+            why=tr("without it, apply cannot set this up, and exits with 1"),
+            fix=tr(
+                "At a terminal, apply asks. Elsewhere, first run: {command}",
+                command=Command(exporting(names)),
+            ),
+        )
+        for key, names in by_key((secret.key, secret.variable) for secret in secrets).items()
+    ]
+
+
+async def ask_for_passwords(spec: Spec, file: Path, ask: AskSecret) -> None:
+    for variable in unset_variables(spec.passwords, str(file), spec.accounts):
+        if value := await ask(Secret(variable, "passwords")):
+            os.environ[variable] = value
+
+
+async def gather_secrets(
+    services: Sequence[Service], deployment: Session, state: State, ask: AskSecret | None = None
+) -> list[Secret]:
+    """Puts what the user has typed, earlier or now, into the environment. Returns what is still missing.
+
+    Answers are saved until the set-up, because a first ``apply`` often stops at the security group.
+    """
+    typed = entered.load(deployment.local_state) if services else {}
+    os.environ.update({name: value for name, value in typed.items() if not os.environ.get(name)})
+    left = []
+    for service in services:
+        for secret in await service.missing(deployment, state):
+            if ask and (value := await ask(secret)):
+                os.environ[secret.variable] = typed[secret.variable] = value
+                entered.save(deployment.local_state, typed)
+            elif not secret.is_doubted:
+                left.append(secret)
+    return left
+
+
+async def set_up_all(
+    services: Sequence[Service], deployment: Session, state: State, emit: Emit
+) -> tuple[Outcome, ...]:
+    """Forgets the typed secrets also after a failure, so that the next ``apply`` asks for a mistyped one again."""
+    outcomes = tuple([await service.set_up(deployment, state, emit) for service in services])
+    if services:
+        entered.forget(deployment.local_state)
+    return outcomes

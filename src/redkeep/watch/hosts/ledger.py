@@ -1,0 +1,153 @@
+"""What one host has seen, and which news it still owes to which recipient. No I/O.
+
+The rules: trouble is news once when it begins, and once when it ends. What begins in one look is one incident, and its
+nodes count as back only when all of it is over. What a host has seen while it was away from the others is no news.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from dataclasses import asdict, dataclass, field
+
+from redkeep.messages import tr
+from redkeep.model.formats import Document, Format
+from redkeep.watch.hosts.settings import Settings, host_in
+
+#: The most urgent first. ``hostscripts/alerts/main.sh`` lists their values.
+KINDS = (
+    "no-writes",
+    "failover",
+    "node-down",
+    "missing-writes",
+    "disk-full",
+    "memory-full",
+    "backup-lost",
+    "backup-overdue",
+)
+#: The kinds that only one host sees.
+LOCAL_KINDS = ("disk-full", "missing-writes")
+#: The end of trouble that could not be sent for this number of seconds is given up.
+_MAX_WAIT_S = 86400
+
+LEDGER = Format(tr("the record of sent alerts"), "")
+
+
+@dataclass
+class Trouble:
+    kind: str
+    subject: str
+    values: Sequence[str] = ()
+    #: Unix times of looks
+    since: float = 0.0
+    ended: float = 0.0
+    #: the recipients that have not heard of its present state
+    owed: list[str] = field(default_factory=list)
+    #: the recipients that get its end from another host, and those that have heard of it from the watch
+    silent: list[str] = field(default_factory=list)
+    watched: list[str] = field(default_factory=list)
+    #: the recipients that this host has told while no server could take a mark
+    unmarked: list[str] = field(default_factory=list)
+    #: whether this host reached no majority of the hosts when it began
+    isolated: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.kind, self.subject
+
+
+def parse_look(text: str) -> list[Trouble]:
+    lines = (line.split() for line in text.splitlines())
+    found = {(w[0], w[1]): Trouble(w[0], w[1], w[2:]) for w in lines if len(w) > 1 and w[0] in KINDS}
+    return list(found.values())
+
+
+def silent_hosts(settings: Settings, look: Sequence[Trouble]) -> list[str]:
+    """Returns the other hosts from which nothing came, not even the refusal of a connection."""
+    silent = {each.subject for each in look if each.kind == "node-down" and each.values[0] == "silent"}
+    heard = {settings.host, *(node.host for node in settings.nodes if node.name not in silent)}
+    return [host for host in settings.hosts if host not in heard]
+
+
+@dataclass
+class Ledger:
+    #: what lasts, and what has ended but is still owed
+    troubles: list[Trouble] = field(default_factory=list)
+    #: whether this host reached no majority of the hosts at the last look
+    isolated: bool = False
+    #: the number of runs in a row that have left news unsent
+    attempts: int = 0
+
+    @classmethod
+    def read(cls, text: bytes, where: str) -> Ledger:
+        def parse(document: Document) -> Ledger:
+            return cls(
+                [Trouble(**each) for each in document["troubles"]], document["isolated"], document["attempts"]
+            )
+
+        return LEDGER.read(text, where, parse)
+
+    def to_json(self) -> bytes:
+        return json.dumps(LEDGER.numbered(asdict(self))).encode()
+
+    def owed_to(self, recipient: str) -> list[Trouble]:
+        return [each for each in self.troubles if recipient in each.owed]
+
+    def update(
+        self,
+        look: Sequence[Trouble],
+        recipients: Collection[str],
+        now: float,
+        *,
+        isolated: bool = False,
+        was_away: bool = False,
+    ) -> None:
+        """``was_away``: this host was off or frozen, and another one has run all that time."""
+        present = {each.key: each for each in look}
+        lasting = [each for each in self.troubles if each.key in present and not each.ended]
+        for each in self.troubles:
+            if was_away and each.kind not in LOCAL_KINDS:
+                each.owed, each.silent = [], [*recipients]
+            if each in lasting:
+                each.values = present.pop(each.key).values
+            elif not (each.ended or each.kind == "failover" or _waits_for_others(each, lasting)):
+                unheard = each.owed if each.isolated and each.kind not in LOCAL_KINDS else []
+                each.ended, each.owed = now, [r for r in recipients if r not in (*each.silent, *unheard)]
+        self.troubles = [each for each in self.troubles if each.key not in present]
+        for each in present.values():
+            each.since, each.isolated = now, isolated
+            if (was_away and each.kind not in LOCAL_KINDS) or (self.isolated and each.kind == "failover"):
+                each.silent = [*recipients]
+            else:
+                each.owed, self.attempts = [*recipients], 0
+            self.troubles.append(each)
+        self.isolated = isolated
+        self.prune(recipients, now)
+
+    def prune(self, recipients: Collection[str], now: float) -> None:
+        for each in list(self.troubles):
+            each.owed = [recipient for recipient in each.owed if recipient in recipients]
+            over_at = each.since if each.kind == "failover" else each.ended
+            if over_at and (not each.owed or now - over_at > _MAX_WAIT_S):
+                self.troubles.remove(each)
+
+    def goes_with(self, detail: Trouble) -> list[Trouble]:
+        """Returns the outages of the same look that this has caused. A message about one of them is enough."""
+        code = {"memory-full": "OOM", "disk-full": "MISCONF"}.get(detail.kind)
+        return [
+            each
+            for each in self.troubles
+            if (each.since, each.ended) == (detail.since, detail.ended)
+            and each.kind == "no-writes"
+            and each.values[1] == code
+        ]
+
+
+def _waits_for_others(trouble: Trouble, lasting: Sequence[Trouble]) -> bool:
+    if trouble.kind == "missing-writes":
+        return any(each.kind == trouble.kind for each in lasting)
+    return trouble.kind == "node-down" and any(
+        (each.kind in ("node-down", "no-writes") and each.since == trouble.since)
+        or (each.kind == "node-down" and host_in(each.subject) == host_in(trouble.subject))
+        for each in lasting
+    )

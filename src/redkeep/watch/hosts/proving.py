@@ -1,0 +1,93 @@
+"""Lets a host send a test message and a heartbeat, with the programs that send the real ones."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+
+from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
+from redkeep.model.advice import Run
+from redkeep.model.finding import by_key
+from redkeep.run.session import Session
+from redkeep.watch.deployments import Alerts
+from redkeep.watch.hosts.recipients import Recipients
+from redkeep.watch.notify import without_secrets
+from redkeep.watch.replies import Failure, heartbeat_refusal
+from redkeep.watch.texts import Texts
+
+#: ``notify.try_each`` makes three attempts of up to a minute.
+_SECONDS_PER_URL = 330.0
+#: From "EXIT CODES" of curl(1). Its own messages can have a part of the URL.
+_CURL_ERRORS = {
+    6: tr("the name in the URL was not found"),
+    7: tr("the connection failed"),
+    22: tr("the service answered with an HTTP error"),
+    28: tr("no answer in time"),
+    60: tr("the service's certificate is not trusted"),
+}
+
+
+def curl_config(url: str) -> bytes:
+    """In an argument, every user of the host could read the URL."""
+    return f"url = {json.dumps(url, ensure_ascii=False)}\n".encode()
+
+
+async def try_from(deployment: Session, name: str, recipients: Recipients) -> dict[str, Failure]:
+    """Returns variable -> why this host cannot send there."""
+    host, layout, failures = deployment.fleet.hosts[name], deployment.layout, {}
+    if urls := recipients.to:
+        texts = Texts(recipients.language)
+        request = {
+            "urls": urls,
+            "title": texts.titled(layout.name, texts.tr("test message from {host}", host=name)),
+            "text": texts.tr(
+                "This host can send alerts. Each host tests that once; in trouble, one speaks for all."
+            ),
+        }
+        result = await host.run(
+            shlex.join([layout.alerts_python, "redkeep.watch.hosts.trial"]),
+            stdin=json.dumps(request).encode(),
+            timeout=_SECONDS_PER_URL * len(urls),
+            title=tr("sending a test message"),
+        )
+        for recipient, found in json.loads(result.stdout).items():
+            failure = Failure(recognized(found["reason"]), found["lasting"], recognized(found["advice"]))
+            failures[recipient.partition("#")[0]] = failure
+    if url := recipients.urls.get(recipients.heartbeat):
+        reason = tr("it must be one URL that begins with https:// or http://")
+        if is_url := bool(re.fullmatch(r"(?i)https?://\S+", url)):
+            result = await host.run(
+                shlex.join([layout.alerts_script, "--heartbeat"]), stdin=curl_config(url), check=False
+            )
+            reason = _CURL_ERRORS.get(
+                result.status, tr("curl ended with status {status}", status=result.status)
+            )
+            reason = without_secrets(heartbeat_refusal(result.stdout), url) if result.ok else reason
+        if reason:
+            advice = tr("copy the URL from the monitoring service again")
+            failures[recipients.heartbeat] = Failure(reason, not is_url, advice)
+    return failures
+
+
+def errors_of(failures: Sequence[tuple[str, str, Failure]], alerts: Alerts) -> Iterator[RedkeepError]:
+    """Each entry has a host and a variable. Hosts with the same failure share an error."""
+    for (variable, failure), hosts in by_key(((name, each), host) for host, name, each in failures).items():
+        advice = (
+            failure.advice
+            if failure.lasting
+            else tr("check the URL, and that the host can reach that service")
+        )
+        yield RedkeepError(
+            tr(
+                "{hosts} cannot send to {variable}: {reason}",
+                hosts=", ".join(sorted(hosts)),
+                variable=variable,
+                reason=failure.reason,
+            ),
+            where=alerts.key_of(variable),
+            next=tr("{advice}. Then run {apply}", advice=advice, apply=Run("apply")),
+        )

@@ -1,0 +1,60 @@
+"""A deployment in the lab whose hosts send alerts to a webhook on the lab's internet."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+
+from tests.live.receiver import Receiver
+
+from .site import NAME, Site
+
+ALERTS = "alerts: {to: [{env: SHOP_ALERTS}], from: hosts}\n"
+BASE = f"/var/lib/redkeep/{NAME}"
+TOKEN = "s3cretT0ken"
+
+
+@dataclass
+class Alerted:
+    site: Site
+    receiver: Receiver
+    _read: int = 0
+
+    @property
+    def urls(self):
+        return {
+            "SHOP_ALERTS": f"{self.receiver.url}/{TOKEN}",
+            "SHOP_HEARTBEAT": f"{self.receiver.heartbeat_url}/{TOKEN}",
+        }
+
+    def news(self):
+        """Returns the texts that have arrived since the last call."""
+        messages = self.receiver.messages[self._read :]
+        self._read += len(messages)
+        return [f"{message['title']}\n{message['message']}" for message in messages]
+
+    def on_all(self, command):
+        lab = self.site.lab
+        with ThreadPoolExecutor() as pool:
+            return list(
+                pool.map(lambda h: lab.exec(h, command, check=False).stdout, filter(lab.is_on, lab.hosts))
+            )
+
+    def look(self):
+        """Does now what the timers would do within a minute, and returns the news."""
+        for _ in range(2):  # the first call can join a run that had begun earlier
+            self.on_all(f"systemctl start redkeep-{NAME}-alerts.service")
+        return self.news()
+
+    def block(self, host):
+        """The host cannot reach the webhook."""
+        chain = f"chain out {{ type filter hook output priority 0; tcp dport {self.receiver.port} reject; }}"
+        self.site.lab.exec(host, f"nft 'table inet blocked {{ {chain}; }}'")
+
+    def unblock(self, host):
+        self.site.lab.exec(host, "nft delete table inet blocked")
+
+
+@contextmanager
+def alerted(lab, folder):
+    with closing(lab.call(lambda: Receiver(host="198.51.100.200"))) as receiver:
+        yield Alerted(Site.at(lab, folder), receiver)

@@ -1,0 +1,119 @@
+"""The hosts send alerts. ``python -m bench.alerts`` causes every kind of trouble in every mode, with the real timers."""
+
+import pytest
+
+from tests.terminal import at_terminal
+
+from .alerted import ALERTS, BASE, TOKEN, alerted
+from .site import unit
+from .test_backup_lab import BACKUP, COMMON_SETTINGS, CREDENTIALS, s3_server
+
+pytestmark = pytest.mark.timeout(900)
+
+HOSTS = ["a11", "a12", "a13"]
+WITH_HEARTBEAT = ALERTS.replace("from:", "heartbeat: {env: SHOP_HEARTBEAT}, from:")
+
+
+def traces(shop):
+    search = f"grep -rls {TOKEN} /var/lib/redkeep /run /etc /var/log /tmp; journalctl -q | grep {TOKEN}"
+    return "".join(shop.on_all(search)).split()
+
+
+@pytest.mark.hosts
+def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS)
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: sentinel\n{COMMON_SETTINGS}{ALERTS}")
+        shop.block("a12")
+        applied = site.run("apply", "--yes", "--json", env=shop.urls)
+        assert applied.status == 1, applied.transcript
+        assert [each["what"].split(":")[0] for each in applied.json["not_set_up"]] == [
+            "a12 cannot send to SHOP_ALERTS"
+        ]
+        assert TOKEN not in applied.transcript
+        assert sorted(text.splitlines()[0] for text in shop.news()) == [
+            f"shop: test message from {h}" for h in ("a11", "a13")
+        ]
+
+        lab.shut_down("a11")
+        (alert,) = shop.look()
+        assert "took over from a11:6379\nthe host a11 does not answer" in alert
+        assert alert.endswith("redkeep status")
+        lab.power_on("a11")
+        site.wait_ok()
+        (recovery,) = shop.look()
+        assert recovery.startswith("shop: recovered. Answering again: a11:26379, a11:6379")
+
+        shop.unblock("a12")
+        assert site.apply()["changed"]
+        assert [text.splitlines()[0] for text in shop.news()] == ["shop: test message from a12"]
+        site.run("switchover", "--yes").ok()
+        assert not site.apply()["changed"]
+        assert shop.look() == []
+
+        assert traces(shop) == [f"{BASE}/alerts/recipients"] * 3
+        site.write(f"mode: sentinel\n{COMMON_SETTINGS}")
+        assert site.status()["state"] == "ok"
+        site.apply()
+        assert traces(shop) == []
+
+
+@pytest.mark.hosts("destroy")
+@pytest.mark.parametrize("end", ["destroy", "release"])
+def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):
+    lab = fresh_lab(["a11"])
+    with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
+        site = shop.site
+        site.write(f"mode: standalone\nengine: {{flavor: redis, source: package}}\n{BACKUP}{WITH_HEARTBEAT}")
+        planned = site.run("plan").ok().text
+        for words in (*CREDENTIALS, *shop.urls, "Alerts: from the hosts", "cannot report its own death"):
+            assert words in planned
+        applied = site.run("apply", "--yes")
+        assert applied.status == 1, applied.transcript
+        assert "backups are not set up" in applied.text
+        assert "alerts are not set up" in applied.text
+
+        with at_terminal(site.run, "apply") as screen:
+            for name, value in (dict.fromkeys(CREDENTIALS, "mistyped") | shop.urls).items():
+                screen.answer(rf"{name} \(Enter", value)
+            assert screen.finish() == 1, screen.text
+        assert TOKEN not in screen.text
+        assert len(shop.news()) == 1
+        with at_terminal(site.run, "apply") as screen:
+            for name, value in CREDENTIALS.items():
+                screen.answer(rf"{name} \(Enter keeps", value)
+            screen.answer("first backup now", "yes")
+            screen.expect("is stored and verified.*redkeep backup key")
+            assert screen.finish() == 0, screen.text
+        assert "nothing to do" not in screen.text
+        assert not [
+            file for file in tmp_path.rglob("*") if file.is_file() and TOKEN.encode() in file.read_bytes()
+        ]
+        site.run("plan", "--check").ok()
+
+        shop.receiver.beats.clear()
+        assert shop.look() == []
+        assert f"/beat/{TOKEN}" in shop.receiver.beats
+        site.run(end, "--yes").ok()
+        assert traces(shop) == []
+
+
+def test_a_running_watch_and_the_hosts_do_not_both_send(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS[:2])
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: standalone\nreplicas: 1\nengine: {{flavor: redis, source: package}}\n{ALERTS}")
+        site.run.environment = {**site.run.environment, **shop.urls}
+        site.apply()
+        shop.news()
+        with at_terminal(site.run, "watch") as screen:
+            screen.expect("Writes work")
+            lab.exec("a11", f"systemctl kill -s STOP {unit(6379)}")
+            screen.expect("takes no writes")
+            told = shop.look()
+            assert told
+            assert not [text for text in told if "Seen by" in text]
+        lab.exec("a11", f"systemctl kill -s CONT {unit(6379)}")
+        (recovery,) = shop.look()
+        assert recovery.startswith("shop: recovered. Writes to the primary work again")

@@ -1,0 +1,59 @@
+"""The hosts' look and their marks, against each engine."""
+
+import asyncio
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from redkeep.watch.hosts.ledger import Trouble
+from redkeep.watch.hosts.marks import Marks
+from redkeep.watch.hosts.settings import Settings
+from tests.live.receiver import Receiver
+from tests.live.site import Site
+
+
+def look(base):
+    command = f"{base}/bin/alerts --servers '' 3<{base}/alerts/settings"
+    done = subprocess.run(["bash", "-c", command], capture_output=True, text=True, check=True)
+    assert not done.stderr
+    return [line.split() for line in done.stdout.splitlines() if not line.startswith("data")]
+
+
+async def check_marks(settings):
+    began, ended = Trouble("node-down", "a:1"), Trouble("node-down", "a:1", ended=1)
+    with closing(await Marks.open(settings, ())) as one, closing(await Marks.open(settings, ())) as other:
+        assert sorted(await asyncio.gather(one.take_turn("TO"), other.take_turn("TO"))) == [False, True]
+        assert not await other.was_sent("TO", began)
+        await one.note_sent("TO", [began])
+        assert await other.was_sent("TO", began)
+        assert not await other.was_sent("TO", ended)
+        assert not await other.was_sent("ELSEWHERE", began)
+        await one.note_sent("TO", [ended])
+        assert not await other.was_sent("TO", began)
+
+
+@pytest.mark.parametrize(
+    ("mode", "more"), [("sentinel", ""), ("cluster", "shards: 3\nreplicas: 0\n")], ids=["sentinel", "cluster"]
+)
+def test_look_and_marks_work_with_full_memory(tmp_path, any_binary, mode, more):
+    site = Site(tmp_path, mode, 3, engine=any_binary)
+    site.write(more + "alerts: {to: [{env: TO}], from: hosts}\n")
+    with closing(Receiver()) as receiver:
+        try:
+            site.run("apply", "--yes", env={"TO": receiver.url}).ok()
+            assert site.apply() == []
+            assert len(receiver.messages) == 1
+            with site.admin(site.port) as server:
+                base = Path(server.config_get("dir")["dir"]).parents[1]
+                errors = server.info("errorstats")
+                assert [line[0] for line in look(base)] == ["primary"] * (3 if mode == "cluster" else 1)
+                assert server.info("errorstats") == errors
+                server.config_set("maxmemory", 1000)
+                found = {line[0]: line[2:] for line in look(base)}
+                assert found.keys() == {"primary", "memory-full", "no-writes"}
+                assert found["no-writes"] == [f"local:{site.port}", "OOM"]
+                asyncio.run(check_marks(Settings.read(base / "alerts")))
+        finally:
+            site.destroy()

@@ -1,0 +1,104 @@
+"""What is news for a host, and how it is worded. The lines are those of ``hostscripts/alerts/main.sh``."""
+
+import subprocess
+
+import pytest
+
+from redkeep.watch.hosts.ledger import Ledger, parse_look
+from redkeep.watch.hosts.presence import left_to_watch, note_script
+from redkeep.watch.hosts.settings import Node, Settings
+from redkeep.watch.hosts.wording import wording
+from redkeep.watch.texts import Texts
+
+NODES = tuple(Node(f"{host}:{port}", port == 6379, host, port) for host in "abc" for port in (6379, 26379))
+SETTINGS = Settings("shop", "id", "c", NODES)
+A_OFF = "node-down a:6379 silent\nnode-down a:26379 silent\n"
+B_OFF = A_OFF.replace(" a:", " b:")
+
+
+class Host:
+    def __init__(self, language="en"):
+        self.ledger, self.now, self.texts = Ledger(), 1_800_000_000, Texts(language)
+
+    def look(self, lines, *, can_send=True, **circumstances):
+        """Returns the text of the message, if any."""
+        self.now += 60
+        self.ledger = Ledger.read(self.ledger.to_json(), "")
+        self.ledger.update(look := parse_look(lines), ["TO"], self.now, **circumstances)
+        if not (can_send and (news := self.ledger.owed_to("TO"))):
+            return ""
+        words = wording(self.texts, SETTINGS, news, look)
+        for each in news:
+            each.owed.clear()
+        return f"{words.title}\n{words.text}"
+
+
+@pytest.mark.parametrize("language", ["en", "zh"])
+@pytest.mark.parametrize(
+    ("line", "fact"),
+    [
+        ("no-writes 0 a:6379 NOREPLICAS", "too few replicas"),
+        ("no-writes 2 - none", "shard 2 takes no writes"),
+        ("node-down b:26379 stopped", "b:26379 is not running"),
+        (A_OFF, "the host a does not answer"),
+        ("memory-full 0 a:6379 95000000 100000000", "memory of a:6379 is nearly full"),
+        ("disk-full c 1000 100000000", "disk of c is nearly full"),
+        ("backup-overdue - snapshot 0", "none is verified"),
+        ("backup-overdue - snapshot 1700000000", "newest verified one"),
+        ("backup-overdue - writes 1700000000", "new writes"),
+        ("backup-lost - 1700000000", "has lost"),
+        ("missing-writes c:6379/20260301-021500", "writes may be missing"),
+    ],
+)
+def test_each_trouble_gives_one_message_and_one_recovery(line, fact, language):
+    host = Host(language)
+    alert, again, recovery, later = map(host.look, [line, line, "", ""])
+    assert (again, later) == ("", "")
+    assert alert.endswith("redkeep status")
+    assert (fact in alert) == (language == "en")
+    assert ("recovered" if language == "en" else "恢复") in recovery
+    assert host.ledger == Ledger()
+
+
+def test_a_host_is_back_when_its_last_node_is():
+    host = Host()
+    assert "took over" in host.look(A_OFF + "failover b:6379 a:6379")
+    assert host.look("node-down a:6379 LOADING") == ""
+    assert "Answering again: a:26379, a:6379" in host.look("")
+
+
+def test_writes_that_return_before_the_host_are_news():
+    host = Host()
+    host.look(A_OFF + "no-writes 0 a:6379 silent")
+    assert "Still: the host a does not answer" in host.look(A_OFF + "failover b:6379 a:6379")
+
+
+def test_trouble_that_ended_while_the_service_was_down_is_told_afterwards():
+    host = Host()
+    host.look(A_OFF, can_send=False)
+    assert "recovered" in host.look("")
+
+
+def test_a_host_that_was_cut_off_does_not_blame_the_others_afterwards():
+    host = Host()
+    host.look(A_OFF + B_OFF, can_send=False, isolated=True)
+    assert host.look("failover b:6379 c:6379") == ""
+
+
+def test_a_host_that_was_off_tells_only_what_the_others_cannot_see():
+    host = Host()
+    host.look(A_OFF)
+    text = host.look(B_OFF + "disk-full c 1 100", was_away=True)
+    assert text.startswith("shop: the disk of c")
+    assert "Answering" not in text
+    assert host.look("disk-full c 1 100") == ""
+
+
+def test_the_watch_gets_only_what_it_reports_to_that_recipient(tmp_path):
+    subprocess.run(["sh", "-c", note_script(str(tmp_path), ["TO"], reports_nodes=False)], check=True)
+    failover = parse_look(A_OFF + "failover b:6379 a:6379")
+    assert left_to_watch(tmp_path, "TO", failover) == failover
+    assert left_to_watch(tmp_path, "OTHER", failover) == []
+    assert left_to_watch(tmp_path, "TO", parse_look(A_OFF + "disk-full c 1 100")) == []
+    subprocess.run(["touch", "-d", "-30 seconds", tmp_path / "watched"], check=True)
+    assert left_to_watch(tmp_path, "TO", failover) == []
