@@ -305,6 +305,7 @@ def test_restart_that_truncates_the_aof_starts_a_new_chain(site: Site, store: St
     os.truncate(file, file.stat().st_size - 5)
     os.kill(pid, signal.SIGKILL)
     until(lambda: server_responds(site), what="the server to be started again")
+    upload_writes(site)  # the host has the cut file rewritten, and a later chain would begin at that new base
     written_at = write_keys(site, d=1, e=1, f=1)
     upload_writes(site)
     current_keys = keys(site)
