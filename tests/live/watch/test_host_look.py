@@ -11,6 +11,7 @@ from redkeep.watch.hosts.ledger import Trouble
 from redkeep.watch.hosts.marks import Marks
 from redkeep.watch.hosts.settings import Settings
 from tests.live.receiver import Receiver
+from tests.live.servers import available
 from tests.live.site import Site
 
 
@@ -37,8 +38,9 @@ async def check_marks(settings):
 @pytest.mark.parametrize(
     ("mode", "more"), [("sentinel", ""), ("cluster", "shards: 3\nreplicas: 0\n")], ids=["sentinel", "cluster"]
 )
-def test_look_and_marks_work_with_full_memory(tmp_path, any_binary, mode, more):
-    site = Site(tmp_path, mode, 3, engine=any_binary)
+@pytest.mark.parametrize("binary", available(), ids=str)
+def test_look_and_marks_work_with_full_memory(tmp_path, binary, mode, more):
+    site = Site(tmp_path, mode, 3, engine=binary)
     site.write(more + "alerts: {to: [{env: TO}], from: hosts}\n")
     with closing(Receiver()) as receiver:
         try:
