@@ -158,8 +158,12 @@ def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(
     use_demo_and_rescue(user)
 
     mail = {"MAIL_URL": "mailto://127.0.0.1:1?from=a@example.com&to=b@example.com"}
-    _, _, hint = user("redkeep", "watch", "--test", **mail).error(1, "needs the Python library apprise")
-    assert hint == f"uv tool install --with apprise {url}"
+    user("redkeep", "watch", "--test", **mail).error(1, "the message was not delivered")
+    (user.home / "rules.yar").write_text("rule never { condition: false }")
+    _, _, hint = user("redkeep", "rescue", "inspect", "disk", "--yara", "rules.yar").error(
+        1, "needs the Python library yara"
+    )
+    assert hint == f"uv tool install --with yara-python {url}"
     user(*shlex.split(hint)).ok()
-    user(user.home / ".local/share/uv/tools/redkeep/bin/python", "-c", "import apprise").ok()
+    user(user.home / ".local/share/uv/tools/redkeep/bin/python", "-c", "import yara").ok()
     dump_databases(user, tmp_path)
