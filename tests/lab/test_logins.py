@@ -185,6 +185,7 @@ def test_deploys_through_sudo_with_a_password_requiretty_and_a_noisy_profile(two
             assert screen.finish() == 1, screen.text
         assert "[sudo]" not in screen.text
         assert "runs unattended" in screen.text
+        assert "at a terminal" not in screen.text
         assert "NOPASSWD" in screen.text
     run("destroy", "--yes", env=askpass(run, NEW_PASSWORD)).ok()
 

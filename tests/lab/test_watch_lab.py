@@ -43,6 +43,17 @@ def test_watch_service_reports_a_lost_host(fresh_lab: LabFactory, tmp_path: Path
     stopped = watcher.exec(f"systemctl stop {UNIT}; systemctl is-failed {UNIT}", check=False)
     assert stopped.strip() == "inactive"
 
+    watcher.exec(f"systemctl start {UNIT}")
+    second = "cd /root && python3 -m redkeep watch {} 2>&1"
+    assert "journalctl -f" in watcher.exec(second.format(""), check=False)
+    advice = watcher.exec(second.format("--page 7777"), check=False).rpartition(": redkeep ")[2]
+    assert "http://127.0.0.1:7777" in watcher.redkeep(advice.strip())
+    assert "Removed the service" in watcher.redkeep("watch --uninstall")
+    assert watcher.pid == "0"
+    assert watcher.exec(f"find /etc -name '{UNIT}*'") == ""
+    assert "has no service" in watcher.redkeep("watch --uninstall")
+    assert "took over from" in watcher.redkeep("history")
+
 
 def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab([*HOSTS, "b21"])

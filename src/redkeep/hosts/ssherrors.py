@@ -17,6 +17,7 @@ from redkeep.errors import HostUnreachable
 from redkeep.hosts.sshconfig import SshSettings
 from redkeep.hosts.userkeys import new_key_file
 from redkeep.messages import joined, tr
+from redkeep.model.prompts import UNATTENDED
 
 #: What sshd prints instead of running a command, if the account's password has expired (session.c, do_pwchange).
 EXPIRED = "Password change required"
@@ -100,12 +101,15 @@ def no_sudo(host: str, settings: SshSettings, output: str) -> HostUnreachable:
     elif "is required" in reason:
         what = tr("sudo asks {user} on {host} for a password", user=user, host=host)
         file = "/etc/sudoers.d/redkeep-" + re.sub(r"\W", "-", user)  # sudo ignores names with a dot
-        hint = tr(
-            "type it at a terminal, or set SSH_ASKPASS, or let sudo work without it: "
-            "ssh -t {login} \"echo '{rule}' | sudo tee {file}\"",
-            login=settings.destination.words,
-            rule=rule,
-            file=file,
+        hint = _or_typing(
+            tr("type it at a terminal, or {others}"),
+            tr(
+                "set SSH_ASKPASS, or let sudo work without it: "
+                "ssh -t {login} \"echo '{rule}' | sudo tee {file}\"",
+                login=settings.destination.words,
+                rule=rule,
+                file=file,
+            ),
         )
     else:
         what = tr("{user} on {host} may not use sudo: {reason}", user=user, host=host, reason=reason)
@@ -138,8 +142,9 @@ def login_refused(
     reason = tr("it rejected all SSH keys") if keys or settings.agent else tr("this computer has no SSH key")
     if takes_password:
         reason += tr(", and asks for a password")
-        advice = tr(
-            "type the password at a terminal, or set SSH_ASKPASS, or load your key (ssh-add), or install a key"
+        advice = _or_typing(
+            tr("type the password at a terminal, or {others}"),
+            tr("set SSH_ASKPASS, or load your key (ssh-add), or install a key"),
         )
     else:
         advice = tr(
@@ -194,11 +199,13 @@ def key_locked(host: str, settings: SshSettings, file: Path, *, wrong: bool) -> 
         if wrong
         else tr("the SSH key {file} needs its passphrase", file=file),
         where=_where(host, settings),
-        next=tr(
-            "type it at a terminal, or set SSH_ASKPASS, or load the key into an agent: "
-            "{start_agent}ssh-add {file}",
-            start_agent=start_agent,
-            file=shlex.quote(str(file)),
+        next=_or_typing(
+            tr("type it at a terminal, or {others}"),
+            tr(
+                "set SSH_ASKPASS, or load the key into an agent: {start_agent}ssh-add {file}",
+                start_agent=start_agent,
+                file=shlex.quote(str(file)),
+            ),
         ),
     )
 
@@ -247,3 +254,7 @@ def connect_failed(host: str, login: str, error: Exception) -> HostUnreachable:
             what = tr("no SSH session with {host}: {reason}", host=host, reason=text)
             advice = tr("test the login with: ssh -v")
     return HostUnreachable(what, where=tr("host {host} ({login})", host=host, login=login), next=advice)
+
+
+def _or_typing(template: str, others: str) -> str:
+    return others if UNATTENDED.get() else template.format(others=others)

@@ -18,3 +18,5 @@ class Prompts(Protocol):
 
 #: The command line sets this if it runs at a terminal.
 TERMINAL: ContextVar[Prompts | None] = ContextVar("terminal", default=None)
+#: True while a command refuses to ask, even at a terminal. Its errors then do not advise typing.
+UNATTENDED: ContextVar[bool] = ContextVar("unattended", default=False)

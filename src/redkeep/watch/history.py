@@ -170,6 +170,10 @@ class History:
         return ""
 
 
+class WatchedByService(RefusedError):
+    """The service of ``redkeep watch --install`` holds the lock."""
+
+
 @contextmanager
 def watch_lock(file: Path, name: str) -> Iterator[None]:
     """Holds the lock that allows only one watch. Raises ``RefusedError`` if another watch has it.
@@ -187,18 +191,26 @@ def watch_lock(file: Path, name: str) -> Iterator[None]:
     except OSError:  # continue without a history; the error is reported on the first write
         yield
         return
+    stop_service = f"systemctl stop redkeep-watch-{name}"
     try:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise RefusedError(
+            what, holder = (
                 tr("another redkeep watch already watches {name}", name=name),
-                where=str(database_path(file, name)),
-                next=tr("stop it first: {command}", command=os.read(lock, 200).decode()),
+                os.read(lock, 200).decode(),
+            )
+            if holder == stop_service:
+                hint = tr(
+                    "it runs as a service; see its output: journalctl -f -u redkeep-watch-{name}", name=name
+                )
+                raise WatchedByService(what, where=str(path), next=hint) from None
+            raise RefusedError(
+                what, where=str(path), next=tr("stop it first: {command}", command=holder)
             ) from None
         # The lock file says how to stop this watch. A service needs systemctl: systemd would restart it after a kill.
         is_service = "NOTIFY_SOCKET" in os.environ
-        stop_command = f"systemctl stop redkeep-watch-{name}" if is_service else f"kill {os.getpid()}"
+        stop_command = stop_service if is_service else f"kill {os.getpid()}"
         with suppress(OSError):  # the disk might be full
             os.truncate(lock, 0)
             os.write(lock, stop_command.encode())

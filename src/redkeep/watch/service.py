@@ -16,13 +16,22 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.hostscripts import LAUNCHER
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.files import RemoteFile
 from redkeep.state.localstate import LocalState
+from redkeep.watch.history import WatchedByService, watch_lock
 from redkeep.watch.notify import urls
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.watch.deployments import WatchedDeployment
+
+
+_UNITS, _ENVIRONMENTS = Path("/etc/systemd/system"), Path("/etc/redkeep")
+
+
+def _unit(deployment: str) -> str:
+    return f"redkeep-watch-{deployment}"
 
 
 def notify(state: str) -> None:
@@ -34,7 +43,7 @@ def notify(state: str) -> None:
 
 async def install(spec: Spec, deployment: WatchedDeployment, page_options: Sequence[str]) -> str:
     """Installs, enables and starts the unit, and returns its name."""
-    name, host = f"redkeep-watch-{spec.name}", LocalHost(sudo=False)
+    name, host = _unit(spec.name), LocalHost(sudo=False)
     await host.write(_files(name, spec, deployment, page_options))
     started = await host.run(
         f"systemctl daemon-reload && systemctl enable -q {name} && systemctl restart {name}",
@@ -48,6 +57,40 @@ async def install(spec: Spec, deployment: WatchedDeployment, page_options: Seque
             next=tr("see why: journalctl -u {name} -n 20", name=name),
         )
     return name
+
+
+async def uninstall(deployment: str) -> bool:
+    """Stops and removes the unit and its secrets. Returns whether there was anything. The history stays."""
+    name, host = _unit(deployment), LocalHost(sudo=False)
+    unit, environment = _UNITS / f"{name}.service", _ENVIRONMENTS / f"{name}.env"
+    if not any(map(os.path.lexists, (unit, environment))):
+        return False
+    if os.geteuid():
+        raise RefusedError(
+            tr("only root can remove a systemd service"),
+            where=name,
+            next=shlex.join(["sudo", sys.executable, "-P", "-m", *Run("watch", "--uninstall").argv]),
+        )
+    if unit.exists():
+        await host.run(f"systemctl disable -q --now {name}", timeout=120)
+        await host.run(f"systemctl reset-failed {name}", check=False)
+    environment.unlink(missing_ok=True)
+    unit.unlink(missing_ok=True)
+    await host.run("systemctl daemon-reload", timeout=120)
+    return True
+
+
+def refuse_second_watch(deployment: WatchedDeployment, page_options: Sequence[str]) -> None:
+    """Raises ``RefusedError`` if a watch runs. A service is not to be stopped, because that would end the alerts."""
+    try:
+        with watch_lock(deployment.file, deployment.name):
+            pass
+    except WatchedByService as error:
+        if page_options:
+            error.next = tr(
+                "let its service show this page: {watch}", watch=Run("watch", "--install", *page_options)
+            )
+        raise
 
 
 def _files(
@@ -89,7 +132,7 @@ After=network-online.target
 [Service]
 Type=notify
 User={user.pw_name}
-EnvironmentFile=/etc/redkeep/{name}.env
+EnvironmentFile={_ENVIRONMENTS}/{name}.env
 WorkingDirectory={str(directory).replace("%", "%%")}
 SyslogIdentifier=redkeep
 ExecStart={LAUNCHER} {" ".join(_quoted(word).replace("%", "%%").replace("$", "$$") for word in command)}
@@ -104,8 +147,8 @@ WantedBy=multi-user.target
 """
     environment = "".join(f"{key}={_quoted(value)}\n" for key, value in variables.items())
     return [
-        RemoteFile(f"/etc/redkeep/{name}.env", environment.encode(), 0o600),
-        RemoteFile(f"/etc/systemd/system/{name}.service", unit.encode(), 0o644),
+        RemoteFile(f"{_ENVIRONMENTS}/{name}.env", environment.encode(), 0o600),
+        RemoteFile(f"{_UNITS}/{name}.service", unit.encode(), 0o644),
     ]
 
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
-from redkeep.model.prompts import TERMINAL
+from redkeep.model.prompts import TERMINAL, UNATTENDED
 
 
 class _NoAnswers:
@@ -30,6 +30,7 @@ def without_typing() -> Iterator[list[RedkeepError]]:
     terminal = _NoAnswers()
     failures: list[RedkeepError] = []
     token = TERMINAL.set(terminal if TERMINAL.get() and not os.environ.get("SSH_ASKPASS") else None)
+    unattended = UNATTENDED.set(True)
     try:
         yield failures
     except RedkeepError as error:
@@ -38,6 +39,7 @@ def without_typing() -> Iterator[list[RedkeepError]]:
         failures.append(error)
     finally:
         TERMINAL.reset(token)
+        UNATTENDED.reset(unattended)
     if terminal.was_asked:
         general = RedkeepError(
             "", next=tr("log in with a key, as root or with sudo without a password; or set SSH_ASKPASS")

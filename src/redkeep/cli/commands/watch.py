@@ -21,6 +21,7 @@ from redkeep.cli.options import (
 )
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
 from redkeep.cli.running import ERRORS_FOUND, run
+from redkeep.errors import UsageError
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 
@@ -38,6 +39,9 @@ def watch(
     test: bool = typer.Option(False, "--test", help="Send a test message, and exit."),
     install: bool = typer.Option(
         False, "--install", help="Install this command as a systemd service on this computer."
+    ),
+    uninstall: bool = typer.Option(
+        False, "--uninstall", help="Stop and remove that service. Its history stays."
     ),
     page: int = typer.Option(
         0,
@@ -90,6 +94,19 @@ def watch(
         wanted = page or page_cert or listen != LOOPBACK
         return StatusPage(name, file, page or PORT, listen, page_cert, page_key) if wanted else None
 
+    if uninstall:
+        from redkeep.watch.service import uninstall as remove_service
+
+        if install or once or test or prometheus or page:
+            what = tr("--uninstall cannot be combined with another action")
+            raise UsageError(what, where="redkeep watch", next=Run("watch", "--help"))
+        name = load_target_or_file(target, file).name
+        if removed := run(lambda approve, emit: remove_service(name)):
+            text = tr("Removed the service that watched {name}. Its history stays.", name=name)
+        else:
+            text = tr("This computer has no service that watches {name}.", name=name)
+        show({"name": name, "removed": removed}, json, lambda _: text)
+        return 0
     keeps_watching = not (describe or learn or test or prometheus or install or once or json)
     if keeps_watching:
         # A subprocess reads the deployment file, so that this long-running process does not import pydantic.
@@ -146,6 +163,7 @@ def watch(
                 unit=unit,
             )
         )
+        out(tr("To remove it: {watch}", watch=Run("watch", "--uninstall")))
         if status:
             out(status.instructions)
         _warn_without_alerts(deployment, target)
@@ -167,8 +185,10 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
     from asyncio import CancelledError
 
     from redkeep.watch.monitor import Watch
+    from redkeep.watch.service import refuse_second_watch
     from redkeep.watch.texts import wrap_with_units
 
+    refuse_second_watch(deployment, page.options if page else [])  # before the page takes its port
     if page:
         from redkeep.watch.webserver import serve
 
