@@ -19,8 +19,8 @@ from redkeep.messages import tr
 _PACKAGES = {"rattler": "py-rattler", "yaml": "pyyaml", "yara": "yara-python"} | {
     name: name
     for name in (
-        "apprise", "asyncssh", "bcrypt", "crossplane", "cryptography", "dateparser", "hiredis", "pydantic", "pymysql",
-        "redis", "rich", "starlette", "typer", "uvicorn",
+        "apprise", "asyncssh", "bcrypt", "crossplane", "cryptography", "dateparser", "hiredis", "jinja2", "pydantic",
+        "pymysql", "redis", "rich", "starlette", "typer", "uvicorn",
     )
 }  # fmt: skip
 

@@ -34,7 +34,7 @@ HOSTILE = [
     b"two\nlines",
     b"\xff\xfe\x00binary",
     "购物车:{{title}}:\u202e".encode(),
-    b"%% end",
+    b"{% endif %}",
     b"",
     b"long" * 5000,
 ]
@@ -159,7 +159,12 @@ def test_names_stay_text_and_values_are_never_shown(shop: Server, run: Redkeep) 
     page = Page(run.folder / "keys.html")
     assert not page.tags & {"script", "img", "link"}
     assert not page.attributes & {"onerror", "src", "href"}
-    for name in ("<script>alert(1)</script>", "购物车:{{title}}:\\xe2\\x80\\xae", "%% end", "cart:*:items"):
+    for name in (
+        "<script>alert(1)</script>",
+        "购物车:{{title}}:\\xe2\\x80\\xae",
+        "{% endif %}",
+        "cart:*:items",
+    ):
         assert name in page.text
     assert SECRET not in text + page.text
 

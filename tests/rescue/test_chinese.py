@@ -24,7 +24,9 @@ def _commands(instructions):
 def test_the_templates_differ_only_in_their_sentences():
     def structure(name):
         text = files("redkeep.rescue.rebuild").joinpath(name).read_text("utf-8")
-        return re.findall(r"^%%.*|^    .*|^## \d+", text, re.M), set(re.findall(r"\{\{\w+\}\}|`[^`]+`", text))
+        return re.findall(r"^\{%.*|^    .*|^## \d+", text, re.M), set(
+            re.findall(r"\{\{.+?\}\}|`[^`]+`", text)
+        )
 
     assert structure("REBUILD.zh.md") == structure("REBUILD.md")
 

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Any
 
-from redkeep.cli.htmlreport import Html, page
+from redkeep.cli.htmlreport import page
 from redkeep.cli.output import clean, wrapped
 from redkeep.model.sizes import human
 
@@ -145,7 +145,7 @@ def compared_page(result: dict[str, Any]) -> str:
     return page("bench.html", "redkeep bench compare", result | values)
 
 
-def _dot_plot(rows: Sequence[Sequence[float]]) -> Html:
+def _dot_plot(rows: Sequence[Sequence[float]]) -> str:
     """Plots one row of points per server, with a line at their median. Both rows have the same scale, from 0."""
     maximum = max(max(row) for row in rows) * 1.02 or 1
     shapes = []
@@ -162,9 +162,10 @@ def _dot_plot(rows: Sequence[Sequence[float]]) -> Html:
     return _plot(shapes, 110)
 
 
-def _plot(shapes: Sequence[str], height: int) -> Html:
+def _plot(shapes: Sequence[str], height: int) -> str:
+    """The template does not escape a plot, so the shapes must contain no text from a server or user."""
     style = "height:auto;font-size:13px;fill:var(--soft)"
-    return Html(f"<svg viewBox='0 0 {_WIDTH} {height}' style='{style}' role=img>{''.join(shapes)}</svg>")
+    return f"<svg viewBox='0 0 {_WIDTH} {height}' style='{style}' role=img>{''.join(shapes)}</svg>"
 
 
 def _host_table(hosts: Sequence[dict[str, Any]], names: list[str]) -> dict[str, Any]:
@@ -172,5 +173,5 @@ def _host_table(hosts: Sequence[dict[str, Any]], names: list[str]) -> dict[str, 
     labels = dict.fromkeys(name for host in columns for name in host)
     return {
         "names": names,
-        "facts": [{"what": name, "values": [host.get(name, "") for host in columns]} for name in labels],
+        "facts": [{"what": name, "cells": [host.get(name, "") for host in columns]} for name in labels],
     }

@@ -6,10 +6,9 @@ A ``record`` is a drill in its JSON form (``model/drill.py``). Its *window* is t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from html import escape
 from typing import Any
 
-from redkeep.cli.htmlreport import Html, page
+from redkeep.cli.htmlreport import page
 
 #: Mode -> (outage in seconds after kill -9 of a primary, default cluster-node-timeout or down-after-milliseconds).
 #: Measured with the defaults of Redis 7.0.15 on one machine, with a client writing every millisecond.
@@ -159,7 +158,7 @@ def _chart(
     span: tuple[float, float],
     maxima: tuple[float, float],
     slice_ms: float,
-) -> Html:
+) -> dict[str, Any]:
     """Draws acknowledged writes above the middle line, latency below it, and errors on it. The outage is shaded.
 
     ``span`` is the first and last time in milliseconds. ``maxima`` are the writes and latency at full bar height.
@@ -167,25 +166,19 @@ def _chart(
     (first, last), (max_writes, max_latency) = span, maxima
     scale = 1000 / (last - first)
     width = max(slice_ms * scale, 0.6)
-    shapes = []
+    shapes: list[dict[str, Any]] = []
 
-    def bar(
-        x: float, y: float, bar_width: float, bar_height: float, color: str, attributes: str = ""
-    ) -> None:
-        shapes.append(
-            f"<rect x='{x:.1f}' y='{y:.1f}' width='{bar_width:.1f}' height='{bar_height:.1f}' "
-            f"fill='var({color})'{attributes}/>"
-        )
+    def bar(x: float, y: float, bar_width: float, bar_height: float, color: str, pale: bool = False) -> None:
+        sizes = {"x": x, "y": y, "width": bar_width, "height": bar_height}
+        shapes.append({name: f"{size:.1f}" for name, size in sizes.items()} | {"color": color, "pale": pale})
 
     def line(at_ms: float, color: str, thickness: int, note: str) -> None:
-        x = (at_ms - first) * scale
         shapes.append(
-            f"<line x1='{x:.1f}' x2='{x:.1f}' y1='0' y2='{_HEIGHT}' stroke='var({color})' stroke-width='{thickness}' "
-            f"vector-effect='non-scaling-stroke'><title>{escape(note)}</title></line>"
+            {"x": f"{(at_ms - first) * scale:.1f}", "color": color, "width": thickness, "note": note}
         )
 
     outage_ms = shard["window_ms"] if shard["errors"] else 0.0
-    bar(-first * scale, 0, outage_ms * scale, _HEIGHT, "--bad", " opacity='.16'")
+    bar(-first * scale, 0, outage_ms * scale, _HEIGHT, "--bad", pale=True)
     line(0, "--bad", 3, "the fault")
     for at, acknowledged, latency, errors in shard["series"]:
         x = (at - first) * scale
@@ -197,10 +190,7 @@ def _chart(
             bar(x, _MIDDLE - 3, max(width, 1.5), 6, "--bad")
     for event in events:
         line(event["at_ms"], "--mark", 1, f"{event['at_ms']:,.0f} ms: {event['node']} {event['what']}")
-    return Html(
-        f"<svg viewBox='0 0 1000 {_HEIGHT}' preserveAspectRatio='none' role=img "
-        f"aria-label='writes acknowledged and latency over time'>{''.join(shapes)}</svg>"
-    )
+    return {"height": _HEIGHT, "shapes": shapes}
 
 
 def _duration(milliseconds: float) -> str:

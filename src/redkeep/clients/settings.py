@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import field
-from importlib.resources import files
 from typing import Any
 from urllib.parse import quote
 
 from redkeep.clients.comments import with_translated_comments
 from redkeep.clients.libraries import PASSWORD_VARIABLE, Library
-from redkeep.clients.template import render
 from redkeep.errors import UsageError
 from redkeep.messages import joined, tr, tr_in, with_translation
 from redkeep.messages.language import ENGLISH, language
 from redkeep.messages.translation import translated
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
+from redkeep.templating import templates
+
+_FOLDER = "clients/templates"
 
 
 class ConnectionDetails(Value):
@@ -80,19 +81,12 @@ def settings(library: Library, details: ConnectionDetails) -> tuple[SettingsFile
 
 def _render(file: str, values: dict[str, Any]) -> str:
     """Returns the English text. The terminal shows it with comments in its own language."""
-    text = render(_template(file), values)
+    text = templates(_FOLDER).get_template(file).render(values)
     if language() == ENGLISH:
         return text
     values = {**values, **{name: translated(values[name]) for name in ("tested", "no_failover")}}
-    return with_translation(text, render(_template(file, with_translated_comments), values).strip())
-
-
-def _template(name: str, edit: Callable[[str], str] = str) -> str:
-    """Reads a template, and replaces each line ``%% include NAME`` with ``templates/shared/NAME.txt``."""
-    text = files("redkeep.clients").joinpath("templates", name).read_text(encoding="utf-8")
-    return re.sub(
-        r"(?m)^%% include (\S+)\n", lambda match: _template(f"shared/{match[1]}.txt", edit), edit(text)
-    )
+    template = templates(_FOLDER, edit=with_translated_comments).get_template(file)
+    return with_translation(text, template.render(values).strip())
 
 
 def quoted(password: str, library: Library) -> str:
@@ -103,7 +97,7 @@ def quoted(password: str, library: Library) -> str:
 
 
 def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
-    """Returns the variables of the templates. ``template.py`` explains how the templates use them."""
+    """Returns the variables of the templates."""
     password = library.password_expression
     if details.password is not None:
         if "${" in details.password and library.language == "spring":

@@ -1,13 +1,11 @@
 """``rescue runbook``: step-by-step instructions for a cloud, from the disk snapshot to deleting what costs money.
 
-``runbooks/<language>.md`` has the text, and ``runbooks/<cloud>.toml`` has the commands. The text consists of paragraphs
-with this syntax:
+``runbooks/<language>.md`` has the text, and ``runbooks/<cloud>.toml`` has the commands. Both are Jinja2 templates.
+The text consists of paragraphs with this syntax:
 
     ## id: title      begins a step
     $ name            inserts the commands that have this name in the TOML file
     = text            on the line after ``$ name``: describes the expected output
-    [cloud] ...       the paragraph applies only to that cloud
-    [disk] ...        the paragraph applies only if the size of the disk is known
 """
 
 from __future__ import annotations
@@ -26,6 +24,7 @@ from redkeep.messages.translation import translated
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
 from redkeep.rescue.disk.layout import DiskLayout
+from redkeep.templating import templates
 
 CLOUDS: Final = {
     "tencent": {"en": "Tencent Cloud", "zh": "腾讯云"},
@@ -93,31 +92,33 @@ def runbook(
                 tr("invalid {name}: {value}", name=name, value=value[:60]), where=f"--{name}", next=hint
             )
     commands: dict[str, str] = tomllib.loads(_read_runbook_file(f"{cloud}.toml"))
-    placeholders = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
+    placeholders = {
+        name: ids.get(name) or commands[f"{name}-default"] for name in ("region", "zone", "instance", "disk")
+    }
     placeholders["partition"] = f" --partition {shlex.quote(partition)}" if partition else ""
-    header, *paragraphs = re.split(r"\n{2,}", _read_runbook_file(f"{lang}.md").strip())
+    environment = templates("runbooks")
+    document = environment.get_template(f"{lang}.md").render(
+        cloud=cloud,
+        cloud_name=CLOUDS[cloud][lang],
+        size=human(layout.size) if layout.size else "",
+        work_gib=layout.work_gib,
+        # These come from the disk. An empty line in them would begin a paragraph, which can be a step or a command.
+        partitions=[line.replace("\n", " ") for line in layout.partitions],
+    )
+    header, *paragraphs = re.split(r"\n{2,}", document.strip())
     title, _, shows = header.removeprefix("# ").partition("\nshows: ")
     steps = [RunbookStep("", "")]
-    for paragraph in paragraphs:
-        tag = re.match(r"\[(\w+)\]\s", paragraph)
-        if tag and tag[1] != cloud and not (tag[1] == "disk" and layout.size):
-            continue
-        text = paragraph[tag.end() :] if tag else paragraph
-        if tag and tag[1] == "disk":
-            listing = "".join(f"\n- {line}" for line in layout.partitions)
-            text = text.format(size=human(layout.size), work_gib=layout.work_gib) + listing
+    for text in paragraphs:
         if text.startswith("## "):
             name, _, heading = text.removeprefix("## ").partition(": ")
             steps.append(RunbookStep(name, heading))
         elif text.startswith("$ "):
             name, _, expected = text.removeprefix("$ ").partition("\n= ")
-            # Replace only known names, since commands contain many other braces.
-            template = commands[name].strip("\n")
-            run = re.sub(r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), template)
+            run = environment.from_string(commands[name].strip("\n")).render(placeholders)
             steps[-1].parts.append(RunbookPart(name=name, run=run, shows=expected))
         else:
             steps[-1].parts.append(RunbookPart(text))
-    return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps, layout)
+    return Runbook(cloud, lang, title, shows, steps, layout)
 
 
 def security_group_script(name: str, address: str, language: str = ENGLISH) -> str:

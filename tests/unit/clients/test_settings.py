@@ -9,16 +9,17 @@ from typing import Any
 
 import pytest
 import yaml
+from jinja2 import UndefinedError
 
 from redkeep.clients import comments
 from redkeep.clients.libraries import LIBRARIES, Library, find
 from redkeep.clients.settings import ConnectionDetails, quoted, settings
-from redkeep.clients.template import render
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError
 from redkeep.messages.translation import translated
 from redkeep.model.timing import timing_of
 from redkeep.model.topology import Address
+from redkeep.templating import templates
 
 SECRET = 'p\u00e4ss "word" \\ $'
 
@@ -56,7 +57,7 @@ def test_every_library_gets_the_right_addresses(library: Library, mode: str) -> 
         assert not any(str(port) in text for port in others)
         assert ("/etc/shop/ca.crt" in text) is bool(ca)
         assert ("REDIS_PASSWORD" in text) is needs_password
-        assert "%%" not in text
+        assert "{%" not in text
         assert "{{" not in text
 
 
@@ -115,22 +116,9 @@ def test_timeout_is_short_and_retries_outlast_a_failover(failover: str | int, cl
     assert timeouts["retry_for_ms"] > timeouts["command_ms"]
 
 
-def test_templates_render_conditions_and_loops() -> None:
-    text = "%% if a or b\nyes {{x}}\n%% else\nno\n%% end\n%% each l\n{{n}}{{,}} {{x}}\n%% if not last\n-\n%% end\n%% end\n"
-    rows = [{"n": 1, "last": False}, {"n": 2, "last": True}]
-    assert render(text, {"a": False, "b": True, "x": 9, "l": rows}) == "yes 9\n1, 9\n-\n2 9\n"
-    assert render(text, {"a": False, "b": False, "x": 9, "l": []}) == "no\n"
-
-
-@pytest.mark.parametrize("text", ["%% if a\nx", "%% each l\nx", "%% what\n"])
-def test_a_broken_template_is_an_error(text: str) -> None:
-    with pytest.raises(ValueError, match="template"):
-        render(text, {"a": True, "l": []})
-
-
 def test_unknown_name_in_a_template_is_an_error() -> None:
-    with pytest.raises(KeyError):
-        render("{{nothing}}", {})
+    with pytest.raises(UndefinedError):
+        templates("clients/templates").from_string("{{nothing}}").render()
 
 
 def test_cluster_output_does_not_mention_sentinel_settings() -> None:
@@ -144,7 +132,7 @@ def test_translations_change_only_comments(monkeypatch):
         english = path.read_text()
         chinese = comments.with_translated_comments(english)
         assert comments._COMMENT.sub("", chinese) == comments._COMMENT.sub("", english), path
-        assert set(re.findall(r"\{\{\w+\}\}|%% .*", chinese)) == set(
-            re.findall(r"\{\{\w+\}\}|%% .*", english)
+        assert set(re.findall(r"\{\{.+?\}\}|\{% .*", chinese)) == set(
+            re.findall(r"\{\{.+?\}\}|\{% .*", english)
         ), path
         assert [text for text in comments.comments(chinese) if " the " in text] == [], path

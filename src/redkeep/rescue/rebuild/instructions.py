@@ -13,7 +13,6 @@ from importlib.resources import files
 from shlex import quote
 from typing import Any
 
-from redkeep.clients.template import render
 from redkeep.messages import joined, tr
 from redkeep.messages.language import CHINESE, ENGLISH, language
 from redkeep.messages.recognition import recognized
@@ -32,6 +31,7 @@ from redkeep.rescue.rebuild.applications import application_changes
 from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import PACKAGE_PAGES, RESCUED, may_write_passwords, module_file
 from redkeep.rescue.redis.datasets import DataSet
+from redkeep.templating import templates
 from redkeep.usecases.init import one_line
 
 #: How to replace each kind of secret that ``exposedsecrets.py`` finds, most urgent first.
@@ -219,7 +219,8 @@ def render_instructions(
         **_site_values(facts["nginx"], inspection["sites"], paths),
         **_not_extracted_values(inspection["not_taken"], paths),
     }
-    return render(_template(language()), values).rstrip("\n") + "\n"
+    template = templates("rescue/rebuild").get_template(_TEMPLATES[language()])
+    return template.render(values).rstrip("\n") + "\n"
 
 
 def language_of(instructions: bytes) -> str | None:
