@@ -4,6 +4,7 @@ import asyncio
 import os
 import platform
 import signal
+from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -40,6 +41,7 @@ async def work(request, context):
 async def job(tmp_path, monkeypatch):
     (tmp_path / "waiting.py").write_text(WORK)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.syspath_prepend(tmp_path)
     job = Job(LocalHost(sudo=False), Layout(str(tmp_path / "a base"), "shop", ""), "wait")
     assert not (await job.look()).exists
     await start(job)
@@ -50,7 +52,9 @@ async def job(tmp_path, monkeypatch):
 async def start(job):
     state = SimpleNamespace(observed=SimpleNamespace(facts={"local": SimpleNamespace(root=False)}))
     deployment = SimpleNamespace(systemd=False)
-    await job.start(deployment, state, "waiting:work", {"secret": "s3"}, ignore, lock=True, about="public")
+    await job.start(
+        deployment, state, import_module("waiting").work, {"secret": "s3"}, ignore, lock=True, about="public"
+    )
     async for view in job.watch(ignore):
         if view.state:
             return

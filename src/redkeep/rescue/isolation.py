@@ -3,7 +3,7 @@
 An intruder may have prepared the disk to attack the program that reads it. So the child returns only JSON. If it used
 pickle, a compromised child could run code in the parent.
 
-    result = await run_isolated("redkeep.rescue.inspect:open_and_inspect", {"source": "disk.raw"}, emit)
+    result = await run_isolated(open_and_inspect, {"source": "disk.raw"}, emit)
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import pkgutil
 import resource
 import signal
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -39,9 +39,9 @@ _PR_SET_PDEATHSIG = 1
 
 
 async def run_isolated(
-    function_path: str, arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
+    function: Callable[..., Any], arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
 ) -> Any:
-    """Calls ``function_path`` (written as ``module:function``) in the isolated process, with the arguments and ``emit``.
+    """Calls a top-level function of a module in the isolated process, with the arguments and ``emit``.
 
     The function must return a JSON value. Its Redkeep errors are raised again here. If the process dies, raises
     ``UnreadableData``.
@@ -50,6 +50,7 @@ async def run_isolated(
     mounted first (see ``disk/helperhost.py``). ``approve`` asks the user to confirm the SSH key of an unknown helper
     host. If ``approve`` is None, such a host is refused.
     """
+    function_path = f"{function.__module__}:{function.__qualname__}"
     source = str(arguments.get("source", ""))
     mount = arguments.get("mount", False) and not Path(source).is_dir()  # noqa: ASYNC240
     arguments = {name: value for name, value in arguments.items() if name != "mount"}

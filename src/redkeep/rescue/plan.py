@@ -18,6 +18,7 @@ from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.applications import application_changes
 from redkeep.rescue.rebuild.deployments import plan_deployments
+from redkeep.rescue.rebuild.facts import read_facts
 from redkeep.rescue.rebuild.instructions import RebuildPaths, language_of, render_instructions
 from redkeep.rescue.rebuild.nginx import site_summary
 from redkeep.rescue.rebuild.webroot import parse_web_root
@@ -51,7 +52,7 @@ async def plan(
     web_root = parse_web_root(web_root) if web_root else ""
     refuse_inside(source, out, tr_in("disk", "plan"))
     arguments = {"source": str(source), "partition": partition, "mount": mount, "web_root": web_root}
-    facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:read_facts", arguments, emit)
+    facts: dict[str, Any] = await run_isolated(read_facts, arguments, emit)
 
     inspection = facts["inspect"]
     planned = plan_deployments(facts, new_hosts)

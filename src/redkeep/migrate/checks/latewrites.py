@@ -8,7 +8,7 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.migrate.checks.marks import take_mark
-from redkeep.migrate.copy.keysteps import compare_result
+from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.fence import blocked_writes
@@ -31,7 +31,9 @@ async def _late_writes(sides: Sides) -> str:
     if not sides.migration.copied and blocked == "all":  # its counters include the writes that it replicates
         return ""
     after = await (
-        check_keys(sides, "mark") if "keys" in before else take_mark(sides.old_primaries, with_keys=False)
+        check_keys(sides, KeySteps.mark)
+        if "keys" in before
+        else take_mark(sides.old_primaries, with_keys=False)
     )
     if not before and sides.migration.copied:  # an earlier release cut over
         sides.emit(
@@ -44,7 +46,7 @@ async def differing_keys(sides: Sides) -> str:
     """Names the keys to look at. Keys that only the old server has come first."""
     where = sides.migration.source
     with contextlib.suppress(RedkeepError):
-        found = compare_result(await check_keys(sides, "compare_once", from_old=True)).differences
+        found = compare_result(await check_keys(sides, KeySteps.compare_once, from_old=True)).differences
         if found := sorted(found, key=lambda difference: difference.what != "missing"):
             keys = listed(replies.text(d.key) + " (" + d.description + ")" for d in found)
             where = tr(

@@ -13,7 +13,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.messages import tr
 from redkeep.migrate.checks.requirements import PROBE_PREFIX
-from redkeep.migrate.copy.keysteps import compare_result
+from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys
 from redkeep.migrate.copy.verify import wait_for_offset
 from redkeep.migrate.sides import Sides
@@ -78,7 +78,7 @@ async def lost_keys(sides: Sides, copy: Primaries) -> Loss | None:
         return None
     # An append-only file restores all values, so a changed value is a later write. A snapshot can be older than the copy.
     has_all_writes = all(node.info.get("aof_enabled") == "1" for node in old.nodes)
-    result = compare_result(await check_keys(sides, "compare_once", from_old=False))
+    result = compare_result(await check_keys(sides, KeySteps.compare_once, from_old=False))
     found = [d for d in result.differences if not d.key.startswith(PROBE_PREFIX)]
     lost = [d for d in found if d.what == "missing" or not has_all_writes]
     if not lost:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any
+from typing import Any, Concatenate
 
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.install.runtime import NoRuntime
@@ -20,6 +20,7 @@ from redkeep.keys.fitting import require_storable as require_storable_here
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
 from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
+from redkeep.migrate.copy import keyjob
 from redkeep.migrate.copy.keysteps import Json, KeySteps, key_steps
 from redkeep.migrate.copy.oldlogin import connect_again, describe_old
 from redkeep.migrate.sides import Sides
@@ -30,6 +31,8 @@ from redkeep.run.jobs.records import JobStopped
 from redkeep.run.observing import current_state
 from redkeep.state.unfinished import FIRST_STEP
 
+#: a method of ``KeySteps``
+KeyStep = Callable[Concatenate[KeySteps, ...], Awaitable[Json]]
 #: Below both limits, a job on this computer would take longer to start than the work takes.
 _FEW_KEYS, _FEW_BYTES = 10_000, 20 << 20
 
@@ -42,13 +45,13 @@ async def key_work(sides: Sides, job: Job, *, about: str = "") -> AsyncIterator[
         yield KeyWork(sides, job, about, stack)
 
 
-async def first_step(sides: Sides, step: str, **arguments: Any) -> Json:
+async def first_step(sides: Sides, step: KeyStep, **arguments: Any) -> Json:
     """Runs a step that goes on without this computer. Its job stays on the host, where ``redkeep status`` finds it."""
     async with key_work(sides, sides.job, about=FIRST_STEP) as work:
         return await work.run(step, last=True, **arguments)
 
 
-async def check_keys(sides: Sides, step: str, **arguments: Any) -> Json:
+async def check_keys(sides: Sides, step: KeyStep, **arguments: Any) -> Json:
     """Runs a step that changes no key. It does not disturb a first step that is under way."""
     job = replace(sides.job, name="migrate-check")
     async with key_work(sides, job) as work:
@@ -64,7 +67,7 @@ async def require_storable(sides: Sides, new: Primaries, *, back: bool = False) 
     """Raises ``RefusedError`` if ``new``, or with ``back`` the old server, cannot store a key of the other side."""
     source, target = (new, sides.old_primaries) if back else (sides.old_primaries, new)
     if await might_not_fit(source, target):
-        await check_keys(sides, "require_storable", back=back)
+        await check_keys(sides, KeySteps.require_storable, back=back)
     else:  # this reads no key
         await require_storable_here(source, target, functions=True)
 
@@ -80,18 +83,17 @@ class KeyWork:
     def on_host(self) -> bool:
         return self._views is not None
 
-    async def run(self, step: str, *, last: bool = False, **arguments: Any) -> Json:
+    async def run(self, step: KeyStep, *, last: bool = False, **arguments: Any) -> Json:
         """Returns the result of this method of ``KeySteps``. After the ``last`` one, the job has ended."""
         self._number += 1
-        call = {"number": self._number, "step": step, "arguments": arguments, "last": last}
+        call = {"number": self._number, "step": step.__name__, "arguments": arguments, "last": last}
         async with self._sides.kept_alive():
             if self._number == 1:
                 await self._start(call)
             elif self._views:
                 await self._job.tell("call", call)
             if self._here:
-                answer: Json = await getattr(self._here, step)(**arguments)
-                return answer
+                return await step(self._here, **arguments)
             assert self._views is not None
             async for view in self._views:
                 if view.error:
@@ -157,9 +159,7 @@ class KeyWork:
             "record": deployment.layout.unfinished,
             "lock": f"{deployment.layout.base}/{OPERATOR_LOCK}",
         }
-        await self._job.start(
-            deployment, state, "redkeep.migrate.copy.keyjob:work", request, sides.emit, about=self._about
-        )
+        await self._job.start(deployment, state, keyjob.work, request, sides.emit, about=self._about)
         self._views = self._job.watch(sides.emit)
         if self._about:
             note = tr(

@@ -14,7 +14,7 @@ from redkeep.messages import tr
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
 from redkeep.migrate.checks.requirements import check_empty
 from redkeep.migrate.control import REFUSE_WRITES, config_set, is_primary, replication_info
-from redkeep.migrate.copy.keysteps import Json, compare_result
+from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys, first_step
 from redkeep.migrate.copy.verify import skipped_commands, wait_for_offset
 from redkeep.migrate.oldserver import replication_refusal
@@ -43,12 +43,12 @@ async def replicate_and_compare(sides: Sides) -> MigrationResult:
     await start_reconnecting(sides, after=synchronized)
     login = valid_login(sides.migration)
     return await replica_result(
-        sides, await first_step(sides, "compare_replica", login=login, synchronized=synchronized)
+        sides, await first_step(sides, KeySteps.compare_replica, login=login, synchronized=synchronized)
     )
 
 
 async def compare_sides(sides: Sides) -> MigrationResult:
-    return await replica_result(sides, await check_keys(sides, "compare_replica"))
+    return await replica_result(sides, await check_keys(sides, KeySteps.compare_replica))
 
 
 async def replica_result(sides: Sides, answer: Json) -> MigrationResult:

@@ -16,7 +16,7 @@ from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import map_databases
 from redkeep.messages import tr
 from redkeep.migrate.control import CLOSED, config_set
-from redkeep.migrate.copy.keysteps import compare_result
+from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys, require_storable
 from redkeep.migrate.copy.verify import (
     compare_all,
@@ -52,7 +52,7 @@ class Repair(NamedTuple):
 async def old_server_is_equal(sides: Sides) -> bool:
     """Compares all keys while applications write. Raises ``RefusedError`` if the old server cannot store some."""
     await _require_storable(sides)
-    result = compare_result(await check_keys(sides, "compare_replica", back=True))
+    result = compare_result(await check_keys(sides, KeySteps.compare_replica, back=True))
     if result.different:
         sides.emit(Note(tr("keys that differ on the old server: {examples}", examples=examples(result))))
     return not result.different

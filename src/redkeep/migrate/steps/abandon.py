@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.migrate.control import CLOSED, config_get, config_set
-from redkeep.migrate.copy.keysteps import compare_result
+from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys
 from redkeep.migrate.copy.verify import examples, skipped_commands, wait_for_offset
 from redkeep.migrate.oldside import OldSide
@@ -115,7 +115,9 @@ async def _given_up(sides: OldSide) -> str:
         )
     if isinstance(sides, Sides) and facts.new == "primary":
         async with sides.only_warn(tr("the keys of the two sides were not compared")):
-            result = compare_result(await check_keys(sides, "compare_once", from_old=False, extra=True))
+            result = compare_result(
+                await check_keys(sides, KeySteps.compare_once, from_old=False, extra=True)
+            )
             sides.report(
                 keys=result.equal + result.different,
                 different=result.different,

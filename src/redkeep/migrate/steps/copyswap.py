@@ -13,7 +13,7 @@ from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_serve
 from redkeep.migrate.checks.requirements import check_databases, check_no_open_slots, check_still_primary
 from redkeep.migrate.copy.bycopy import pause_seconds, save_copy
 from redkeep.migrate.copy.failovers import wait_for_new_replicas
-from redkeep.migrate.copy.keysteps import Json, compare_result
+from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result
 from redkeep.migrate.copy.keywork import KeyWork, key_work, require_storable
 from redkeep.migrate.copy.lastcopy import QUIET_SECONDS, refuse_steady_writes
 from redkeep.migrate.replication.crashes import write_to_disk
@@ -85,7 +85,7 @@ async def _stop_writes_and_copy(sides: Sides, target: Primaries) -> None:
         started = time.monotonic()
         try:
             blocked = await stop_writes(sides, fence, undo=True)
-            copied = await work.run("last_copy", last=True, blocked=blocked)
+            copied = await work.run(KeySteps.last_copy, last=True, blocked=blocked)
             await _check_both_sides(sides, target)
             if fence.settings:
                 await cancel_undo(sides, Run("migrate", "--cut-over"))
@@ -117,7 +117,7 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
 
     Otherwise the copy would lose the keys that are deleted meanwhile, before ``refuse_lost_keys`` can prevent that.
     """
-    copied = await work.run("copy")
+    copied = await work.run(KeySteps.copy)
     await write_to_disk(sides)
     fence = await choose_fence(sides)
     if not sides.migration.settings and await blocked_writes(sides) == "all":
@@ -138,7 +138,7 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
         if (decided and copied["falls_behind"]) or not copied["follows"]:
             break  # more rounds would not make the pause shorter
         limit = (copied["seconds"] + 1) * _MUCH_LONGER
-        copied = await work.run("copy", follow_below=limit)
+        copied = await work.run(KeySteps.copy, follow_below=limit)
         if copied["seconds"] < limit:
             await check_still_primary(sides)  # this can have been another comparison of all keys
             break

@@ -16,7 +16,7 @@ from redkeep.migrate.checks.requirements import (
     check_no_open_slots,
 )
 from redkeep.migrate.copy.bycopy import pause_seconds
-from redkeep.migrate.copy.keysteps import Json, compare_result
+from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result
 from redkeep.migrate.copy.keywork import first_step, require_storable
 from redkeep.migrate.oldside import Choices
 from redkeep.migrate.replication.crashes import remove_append_only_file
@@ -155,7 +155,7 @@ async def _copy(sides: Sides) -> MigrationResult:
             if sides.resumed:
                 await require_storable(sides, target)
         await remember_old_server(sides)
-        answer = await first_step(sides, "first_copy")
+        answer = await first_step(sides, KeySteps.first_copy)
     result = following_result(sides, compare_result(answer), await pause_seconds(sides, answer) * 1000)
     return replace(result, follows_changes=bool(answer["follows"]))
 

@@ -51,7 +51,7 @@ class DiskLayout(Value):
 
 async def read_layout(source: Path, partition: str, emit: Emit) -> DiskLayout:
     """``source`` is a disk, or the JSON of ``rescue inspect``. Raises ``UsageError``, also for an unknown ``partition``."""
-    report = await run_isolated("redkeep.rescue.disk.layout:read_report", {"path": str(source)}, emit)
+    report = await run_isolated(read_report, {"path": str(source)}, emit)
     try:
         parts = report["partitions"][:_MAX_PARTITIONS]
         kinds = {part["kind"] for part in parts}

@@ -23,6 +23,7 @@ from redkeep.keys.activity import write_commands
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.datafiles.loading import LoadState, load_readable
+from redkeep.keys.datafiles.rdb import remove_key_at
 from redkeep.keys.datafiles.suspects import classify_value
 from redkeep.keys.fitting import find_misfits, make_storable, require_storable
 from redkeep.keys.primaries import Primaries
@@ -53,6 +54,7 @@ from redkeep.rescue.output import (
 )
 from redkeep.rescue.redis.contents import Contents
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
+from redkeep.rescue.redis.prepare import prepare_copy
 
 #: Maximum lengths of the lists of keys in the report.
 _MAX_LISTED_SUSPECTS, _MAX_LISTED_DIFFERENCES = 100, 1000
@@ -245,7 +247,7 @@ async def _rescue(
         "typed_options": options.typed_options,
     }
     try:
-        prepared = await run_isolated("redkeep.rescue.redis.prepare:prepare_copy", arguments, emit)
+        prepared = await run_isolated(prepare_copy, arguments, emit)
     except UsageError:  # the corrected command has another identity, and needs the same directory
         shutil.rmtree(options.work / "engine", ignore_errors=True)
         release_if_unused(options.work)
@@ -263,7 +265,7 @@ async def _rescue(
 
     async def remove_key(file: str, offset: int) -> dict[str, Any]:
         arguments = {"work": str(folder), "file": file, "offset": offset}
-        return dict(await run_isolated("redkeep.keys.datafiles.rdb:remove_key_at", arguments, emit))
+        return dict(await run_isolated(remove_key_at, arguments, emit))
 
     async with contextlib.AsyncExitStack() as stack:
         server = await load_readable(stack, folder, binary, loading, remove_key, emit)

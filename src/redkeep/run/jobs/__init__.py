@@ -5,6 +5,6 @@ A job is a function of Redkeep that runs once, as a transient unit or, without s
 ``install/runtime.py`` brings Python and Redkeep's code there.
 
     job = Job(host, layout, "restore")
-    await job.start(deployment, state, "redkeep.backup.restore.places.job:work", request, emit)
+    await job.start(deployment, state, work, request, emit)
     result = await job.follow(emit)         # also later, or on another computer
 """

@@ -7,7 +7,7 @@ import json
 import os
 import shlex
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +28,7 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.jobs.records import JOB, JobDied, error_from_json
 from redkeep.run.jobs.texts import with_marks
+from redkeep.run.jobs.worker import JobContext
 
 if TYPE_CHECKING:
     from redkeep.planning.derive import State
@@ -80,14 +81,14 @@ class Job(Value):
         self,
         deployment: Session,
         state: State,
-        function: str,
+        function: Callable[[Any, JobContext], Awaitable[Any]],
         request: Any,
         emit: Emit,
         *,
         lock: bool = False,
         about: Any = None,
     ) -> None:
-        """Runs ``async def NAME(request, context)`` on the host. ``function`` is ``MODULE:NAME``.
+        """Runs ``function(request, context)`` on the host. It must be a top-level function of its module.
 
         ``request`` and ``about`` are JSON values. Only ``request`` may have secrets. With ``lock``, the job first waits
         for the deployment's lock on its host, and holds it until its end.
@@ -100,7 +101,7 @@ class Job(Value):
         id_ = os.urandom(6).hex()
         holder = job_line(self.host.name, self.name)
         call = {
-            "function": function,
+            "function": f"{function.__module__}:{function.__qualname__}",
             "request": request,
             "host": self.host.name,
             "lock": [f"{self.layout.base}/{OPERATOR_LOCK}", holder] if lock else None,

@@ -18,6 +18,7 @@ from redkeep.backup.download import is_from_new_redis
 from redkeep.backup.hosts import script_on, server_hosts
 from redkeep.backup.restore.fill.shape import loading_primaries
 from redkeep.backup.restore.places.guest import guest_login, remove_guest
+from redkeep.backup.restore.places.job import work
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.errors import CommandFailed, EngineError, HostError, HostUnreachable
 from redkeep.install import bundled, runtime
@@ -158,12 +159,11 @@ async def start_on_hosts(
     async def start(me: str, guest: list[str]) -> None:
         side, job = jobs[me]
         about = {"started": time.time(), **plan.about} if me == leader else None
-        function = "redkeep.backup.restore.places.job:work"
         try:
             await job.start(
                 side.deployment,
                 side.state,
-                function,
+                work,
                 request(me, guest),
                 emit,
                 lock=side is into,

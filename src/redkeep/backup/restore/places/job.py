@@ -319,9 +319,11 @@ class _Hosts:
         # Files might be what has interrupted an earlier run. So the next one copies the keys, if the hosts can.
         continues = self._own.plan.later_copies is not None
         self._files = bool(self._request["loading"]) and not (
-            continues and all(await self._team.each("can_copy"))
+            continues and all(await self._team.each(self._own.can_copy))
         )
-        found = sum(map(Examination.from_json, await self._team.each("examine", self._files)), Examination())
+        found = sum(
+            map(Examination.from_json, await self._team.each(self._own.examine, self._files)), Examination()
+        )
         self._incoming = found.incoming
         if not self._files:
             await self._make_room()
@@ -330,7 +332,7 @@ class _Hosts:
     async def _make_room(self) -> None:
         await self._target.refresh()
         count = len(self._target.nodes)
-        await self._team.each("make_room", self._incoming // count, self._target.memory // count)
+        await self._team.each(self._own.make_room, self._incoming // count, self._target.memory // count)
 
     async def approve(self, approval: Approval) -> bool:
         if self._own.plan.options.yes:
@@ -349,7 +351,7 @@ class _Hosts:
         id_ = id_after(time.monotonic() - self._began)
         sources = await self._snapshot_sources()
         largest = max(int(node.info["used_memory"]) for node in self._target.nodes)
-        answers = await self._team.each("take", id_, sources, largest)
+        answers = await self._team.each(self._own.take, id_, sources, largest)
         if problem := next((answer["problem"] for answer in answers if "problem" in answer), ""):
             raise RedkeepError(problem)
         return await stored_backup(self._own.script, id_, [i for a in answers for i in a["installations"]])
@@ -402,42 +404,44 @@ class _Hosts:
         if guests and request is None:  # without the record, no later command would remove their user
             await self._team.dismiss(guests)
             await remove_guest(self._target, or_fail=True)
-        await self._team.each("put_request", request)
+        await self._team.each(self._own.put_request, request)
 
     async def leave_behind(self) -> None:
-        await self._team.each("leave_behind")
+        await self._team.each(self._own.leave_behind)
 
     async def close_files(self, closed: bool) -> None:
         self._report(complete=not closed)
-        await self._team.each("close_files", closed)
+        await self._team.each(self._own.close_files, closed)
 
     async def copy(self) -> Copied:
-        return sum(map(Copied.from_json, await self._team.each("copy")), Copied())
+        return sum(map(Copied.from_json, await self._team.each(self._own.copy)), Copied())
 
     async def stage(self) -> bool:
         if not self._files:
             return False
-        if not (staged := all(await self._team.each("stage"))):
-            await self._team.each("unstage")
+        if not (staged := all(await self._team.each(self._own.loading.stage))):
+            await self._team.each(self._own.loading.unstage)
             await self._make_room()
         return staged
 
     async def load(self) -> tuple[Copied, KeyCounts]:
         self._context.emit(Note(tr("restarting the primaries, which load the backup as files")))
-        await self._team.each("hold_replicas")
-        counts = sum((KeyCounts(**each) for each in await self._team.each("stage_late")), KeyCounts())
-        run_ids = {run_id for answer in await self._team.each("load") for run_id in answer}
+        await self._team.each(self._own.loading.hold_replicas)
+        counts = sum(
+            (KeyCounts(**each) for each in await self._team.each(self._own.loading.stage_late)), KeyCounts()
+        )
+        run_ids = {run_id for answer in await self._team.each(self._own.loading.load) for run_id in answer}
         await self._own.loading.reconnect(self._target, run_ids, self._stack)
         # A server counts an expired key until it has deleted it.
         alive = counts.stored - (0 if self._own.plan.options.expired_lifetime_ms else counts.expired)
         return Copied(min(alive, sum(self._target.databases.values()))), counts
 
     async def end_load(self) -> bool:
-        return all(await self._team.each("end_load"))
+        return all(await self._team.each(self._own.loading.end_load))
 
     async def record_owner(self, owner: Owner) -> None:
         text = replace(owner, restored=int(time.time())).to_json().decode()
-        if problem := max(await self._team.each("put_owner", text)):
+        if problem := max(await self._team.each(self._own.put_owner, text)):
             raise RedkeepError(problem)
         await self._own.script.run("announce")
 

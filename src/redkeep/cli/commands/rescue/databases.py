@@ -107,7 +107,9 @@ def postgres(
 
 
 def _dump(source: Path, partition: str, mount: bool, json: bool, options: dict[str, object]) -> int:
-    result = run_job("redkeep.rescue.databases.job:run", source, partition, mount, **options)
+    from redkeep.rescue.databases import job
+
+    result = run_job(job.run, source, partition, mount, **options)
     show(result, json, _text)
     return 0 if result["complete"] else INCOMPLETE
 

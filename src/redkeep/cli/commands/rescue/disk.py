@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -15,8 +16,10 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 
 
-def run_job(function: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
-    """Calls ``function``, given as "module:name", in an isolated process, because the disk is untrusted."""
+def run_job(
+    function: Callable[..., Any], source: Path, partition: str, mount: bool, **arguments: object
+) -> Any:
+    """Calls ``function`` in an isolated process, because the disk is untrusted."""
     from redkeep.rescue.isolation import run_isolated
 
     arguments |= {"source": str(source), "partition": partition, "mount": mount}
@@ -43,13 +46,14 @@ def inspect(
     The exit status is 3 if there are signs of a break-in, or if data may be missing.
     """
     from redkeep.cli.commands.rescue.report import inspected_html, inspected_text
+    from redkeep.rescue.inspect import open_and_inspect
     from redkeep.rescue.notextracted import missing_data
     from redkeep.rescue.output import check_report_path, write_report
 
     if html:
         check_report_path(source, html)
     options = {"reveal": reveal, "yara": str(yara or "")}
-    result = run_job("redkeep.rescue.inspect:open_and_inspect", source, partition, mount, **options)
+    result = run_job(open_and_inspect, source, partition, mount, **options)
     if html:
         write_report(html, inspected_html(result))
     show(result, json, inspected_text)
@@ -92,10 +96,11 @@ def extract(
     The exit status is 3 if data is missing because Redkeep did not find one of the old host's disks.
     """
     from redkeep.cli.commands.rescue.report import extracted_text
+    from redkeep.rescue.extract import extract_bundle
     from redkeep.rescue.notextracted import missing_data
 
     options = {"bundle": str(bundle), "only": only or [], "also": also or []}
-    result = run_job("redkeep.rescue.extract:extract_bundle", source, partition, mount, **options)
+    result = run_job(extract_bundle, source, partition, mount, **options)
     show(result, json, extracted_text)
     if not result["complete"]:
         return INCOMPLETE
@@ -135,9 +140,10 @@ def tar(
         )
     found = None
     if container:
+        from redkeep.rescue.inspection.containers import find_container
+
         require_bundle(bundle)
-        job = "redkeep.rescue.inspection.containers:find_container"
-        found = Container(**run_job(job, bundle, "", False, name=container))
+        found = Container(**run_job(find_container, bundle, "", False, name=container))
     skipped = write_tar(bundle, paths, sys.stdout.buffer, found)
     for line in skipped:
         err(tr("left out: {line}", line=clean(line)))
