@@ -80,3 +80,8 @@ def test_the_table_of_migration_states_matches_the_planner(page: str) -> None:
     text = (ROOT / "docs" / page).read_text(encoding="utf-8")
     assert "| `abandoned` |" in text
     assert with_table(page, text.replace("| `abandoned` |", "| |")) == text, "run: make docs"
+
+
+def test_cron_lines_do_not_rely_on_the_path(root):
+    for page in (*root.glob("docs/*.md"), *root.glob("src/redkeep/pages/*/*.md")):
+        assert not re.search(r"(?m)^ *([\d*/,]+ ){5}(.* )?redkeep ", page.read_text()), page
