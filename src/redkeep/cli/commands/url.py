@@ -51,15 +51,7 @@ def _text(result: Urls) -> str:
     if result.proxy:
         lines += [tr("Endpoint, on {hosts}", hosts=", ".join(result.proxy_hosts)), f"  {result.proxy_url}"]
         lines.append(tr("  It follows the primary, and needs no TLS. Reconnect after an error."))
-    for role, title in (
-        ("primary", tr("Primary")),
-        ("replica", tr("Replicas")),
-        ("pending", tr("No answer yet")),
-        ("no answer", tr("Not answering")),
-    ):
-        if urls := result.urls(role):
-            lines.append(tr("Primaries") if role == "primary" and len(urls) > 1 else title)
-            lines += [f"  {url}" for url in urls]
+    lines += [tr("Settings that let your application follow a failover"), "  " + Run("client", *option)]
     if result.sentinels:
         addresses = ",".join(map(str, result.sentinels))
         lines += [
@@ -70,15 +62,24 @@ def _text(result: Urls) -> str:
             lines.append(tr("  Give them the same user name and password."))
         elif result.password is not None:
             lines.append(tr("  Give them the same password, unless the file has sentinel_auth: none."))
+    for role, title in (
+        ("primary", tr("Primary, until the next failover") if result.sentinels else tr("Primary")),
+        ("replica", tr("Replicas")),
+        ("pending", tr("No answer yet")),
+        ("no answer", tr("Not answering")),
+    ):
+        if urls := result.urls(role):
+            lines.append(tr("Primaries") if role == "primary" and len(urls) > 1 else title)
+            lines += [f"  {url}" for url in urls]
     primary = next(iter(result.urls("primary")), "")
     if result.tls:
         lines += [tr("CA file, which applications need"), f"  {result.ca}"]
-    if result.tls and primary:
+    # With this URL, a client stays at one server. It follows neither the Sentinels nor a Cluster.
+    if result.tls and primary and result.mode == "standalone":
         lines += [tr("URL with the CA file, for Python"), f"  {primary}?ssl_ca_certs={quote(result.ca)}"]
     if primary:
         client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", primary]
         lines += [tr("Try it"), f"  {shlex.join([*client, 'PING'])}"]
-    lines += [tr("Settings that let your application follow a failover"), "  " + Run("client", *option)]
     if not result.revealed and result.password is not None:
         lines = [
             tr("The password is shown as PASSWORD. To see it: {url}", url=again("--reveal")),
