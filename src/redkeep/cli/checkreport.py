@@ -85,7 +85,11 @@ def checked_text(checked: CheckResult, *, brief: bool = False) -> str:
         reasons = joined("; ", (f.subject + ": " + f.evidence for f in unchecked))
         parts.append(_short_list(tr("Not checked (details: --json)"), [reasons]))
     if accepted and asides:
-        parts.append(_short_list(tr("Accepted (reasons: --json)"), [_rule_in_list(f.rule) for f in accepted]))
+        parts.append(
+            _short_list(
+                tr("Expected with this setup (reasons: --json)"), [_rule_in_list(f.rule) for f in accepted]
+            )
+        )
     if checked.suppressed:
         parts.append(tr("\nSUPPRESSED by the deployment file"))
         parts += [wrapped(_name(f) + ": " + why, "  ", "    ") for f, why in checked.suppressed]

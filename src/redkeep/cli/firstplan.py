@@ -34,7 +34,7 @@ def decisions(planned: PlanReport) -> str:
         if count := len(engine.flaws):
             text += "; " + trn("{count} known flaw", "{count} known flaws", count)
         elif len(engine.doubts) > 1:  # the last one is the age of the table
-            text += "; " + tr("not verified for known flaws")
+            text += "; " + tr("Redkeep cannot tell if it has all security fixes")
         rows.append([tr("Engine:"), text])
     return table(rows)
 
