@@ -428,3 +428,18 @@ def test_no_warning_of_a_library_reaches_the_user(tmp_path: Path) -> None:
     code += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
     result = redkeep("status", cwd=tmp_path, code=code + "commandline.run = run\n" + COMMAND)
     assert (result.returncode, result.stderr) == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ("plan -f", "too long for a deployment file"),
+        ("check 127.0.0.1:1 --password-file", "larger than 5 MB"),
+        ("check rediss://127.0.0.1:1 --ca", "larger than 5 MB"),
+    ],
+)
+def test_an_endless_file_is_refused(arguments: str, said: str, tmp_path: Path) -> None:
+    command = ["prlimit", f"--as={1 << 30}", sys.executable, "-m", "redkeep", *arguments.split(), "/dev/zero"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert said in result.stderr
+    assert result.returncode == 2

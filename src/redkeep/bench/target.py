@@ -29,6 +29,7 @@ from redkeep.model.slots import hash_tag
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.values import Value
 from redkeep.observe.vantages import HostSelection, vantage_points
+from redkeep.smallfiles import read_small
 from redkeep.wire.client import Opener
 
 #: Port of the first temporary server. In a comparison, the second server has the next port.
@@ -182,7 +183,7 @@ async def _connect_server(
         "password": password,
         "database": int(match[1]) if (match := re.search(r"://[^/]+/(\d+)$", url)) else 0,
         "tls": bool(node.client.certificate),
-        "ca": pem_text(access.ca.read_bytes()) if access.ca else "",
+        "ca": pem_text(read_small(access.ca)) if access.ca else "",
         "prefix": f"redkeep-bench:{{{tag}}}:",
     }
     return str(node.engine), config

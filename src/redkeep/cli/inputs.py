@@ -6,6 +6,7 @@ Slow modules are imported inside the functions, so that ``--help`` stays fast.
 
 from __future__ import annotations
 
+import errno
 import glob
 import json
 import os
@@ -21,6 +22,7 @@ from redkeep.errors import SpecError, UsageError
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
+from redkeep.smallfiles import read_small
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -77,14 +79,14 @@ def with_adopted_key(file: Path, adopted: bool) -> bytes:
     from redkeep.model.typedtext import encode_like
 
     text = (with_adopted if adopted else without_adopted)(_read(file), str(file))
-    return encode_like(file.read_bytes(), text)
+    return encode_like(read_small(file), text)
 
 
 def _read(file: Path) -> str:
     from redkeep.model.typedtext import NotText, decode
 
     try:
-        return decode(file.read_bytes())
+        return decode(read_small(file))
     except FileNotFoundError:
         hint = tr("create the file with {init}, or choose a different one with -f FILE", init=Run("init"))
         try:
@@ -106,6 +108,10 @@ def _read(file: Path) -> str:
             tr("not a text file in a known encoding"), where=where, next=tr("save it as UTF-8")
         ) from None
     except OSError as error:
+        if error.errno == errno.EFBIG:
+            from redkeep.model.deploymentfile.yamltext import too_long
+
+            raise too_long(str(file)) from None
         hint = tr("check the path and its permissions, or choose a different file with -f FILE")
         raise UsageError(
             tr("cannot read {file}: {reason}", file=file, reason=error.strerror), where=str(file), next=hint
@@ -148,7 +154,7 @@ def read_password(file: Path | None) -> str:
     from redkeep.model.typedtext import NotText, decode
 
     try:
-        return decode(_first_line_of_stdin() if str(file) == "-" else file.read_bytes()).partition("\n")[0]
+        return decode(_first_line_of_stdin() if str(file) == "-" else read_small(file)).partition("\n")[0]
     except (OSError, NotText) as error:
         hint = tr("save the file as UTF-8") if isinstance(error, NotText) else tr("check the path")
         raise UsageError(

@@ -34,6 +34,7 @@ from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import refuse_conflict
 from redkeep.run.session import Session
+from redkeep.smallfiles import read_small
 
 
 @contextlib.asynccontextmanager
@@ -216,7 +217,7 @@ def _read_certificates(access: Access) -> dict[str, str]:
     for name in CERTIFICATES:
         if path := getattr(access, name):
             try:
-                certificates[name] = pem_text(path.read_bytes())
+                certificates[name] = pem_text(read_small(path))
             except (OSError, ValueError) as error:
                 what = tr("cannot read this file: {error}", error=error)
                 raise UsageError(what, where=str(path), next=tr("give a file in PEM format")) from None

@@ -18,6 +18,7 @@ from redkeep.model.typedtext import decode, parse_number
 from redkeep.model.values import Value
 from redkeep.sizing.importing import Row, response_rows
 from redkeep.sizing.pricelist import table_rows
+from redkeep.smallfiles import read_small
 
 BUILT_IN_TYPES = Path(__file__).with_name("types.csv")
 #: The first bytes of .xlsx and .ods files, and of .xls files.
@@ -88,7 +89,7 @@ def catalogue(files: Iterable[Path], emit: Emit = ignore) -> list[HostType]:
 
 def _read_rows(file: Path, warn: Callable[[str], None]) -> Iterator[tuple[int, Row]]:
     """Yields (line or entry number, values) for each CSV line or JSON entry that is not empty."""
-    data = file.read_bytes()
+    data = read_small(file, limit_mb=100)
     if data.startswith(_WORKBOOKS):
         raise UsageError(
             tr("this is a workbook, not a text file"), where=str(file), next=tr("save the sheet as CSV")

@@ -10,6 +10,7 @@ from typing import Any
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.pem import pem_text
+from redkeep.smallfiles import read_small
 
 _READ_BYTES = 1 << 16
 
@@ -129,7 +130,7 @@ def tls_context(ca: Path | None) -> ssl.SSLContext:
                 context.load_verify_locations(bundle)
         return context
     try:
-        return client_context(pem_text(ca.read_bytes()).encode())
+        return client_context(pem_text(read_small(ca)).encode())
     except (OSError, ValueError) as error:
         raise UsageError(
             tr("no usable CA file: {error}", error=error), where=str(ca), next=tr("use a PEM file")
@@ -143,6 +144,6 @@ def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path | Non
     except ssl.SSLError:
         # The files may be in a form that OpenSSL does not read. It reads files only; this one has mode 0600.
         with tempfile.NamedTemporaryFile("w", encoding="ascii") as converted:
-            converted.writelines(pem_text(path.read_bytes()) for path in (certificate, key) if path)
+            converted.writelines(pem_text(read_small(path)) for path in (certificate, key) if path)
             converted.flush()
             context.load_cert_chain(converted.name, password="")

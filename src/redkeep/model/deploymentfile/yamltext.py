@@ -100,11 +100,15 @@ def _one_line(text: str) -> str:
 
 def check_length(text: str, filename: str) -> None:
     if len(text) > _MAX_CHARS:
-        raise SpecError(
-            tr("too long for a deployment file"),
-            where=filename,
-            next=tr("specify the deployment file with -f FILE"),
-        )
+        raise too_long(filename)
+
+
+def too_long(filename: str) -> SpecError:
+    return SpecError(
+        tr("too long for a deployment file"),
+        where=filename,
+        next=tr("specify the deployment file with -f FILE"),
+    )
 
 
 def read(text: str, filename: str) -> Document:
