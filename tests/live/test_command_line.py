@@ -443,3 +443,21 @@ def test_an_endless_file_is_refused(arguments: str, said: str, tmp_path: Path) -
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert said in result.stderr
     assert result.returncode == 2
+
+
+@pytest.mark.parametrize(
+    "moment",
+    [
+        "sys.addaudithook(lambda event, args: event == 'import' and args[0] == 'redkeep.errors' and press())",
+        "atexit.register(press)",
+    ],
+    ids=["start", "end"],
+)
+def test_ctrl_c_outside_of_a_command_shows_no_traceback(moment: str) -> None:
+    program = (
+        "import atexit, runpy, signal, sys; signal.signal(signal.SIGINT, signal.default_int_handler); "
+        f"press = lambda: signal.raise_signal(signal.SIGINT); {moment}; runpy.run_module('redkeep', run_name='__main__')"
+    )
+    result = subprocess.run([sys.executable, "-c", program, "--version"], capture_output=True, text=True)
+    assert result.stderr == ""
+    assert result.returncode in (130, -2)
