@@ -202,14 +202,15 @@ class Probe:
         info = replies.info(await primary.client.call("INFO"))
         self._info_time = now()
         # Some cloud services hide these fields.
-        self.commands_per_second, self.memory, self.maxmemory, uptime = (
+        self.memory, self.maxmemory, uptime = (
             int(value) if (value := info.get(name, "")).isdecimal() else None
-            for name in ("instantaneous_ops_per_sec", "used_memory", "maxmemory", "uptime_in_seconds")
+            for name in ("used_memory", "maxmemory", "uptime_in_seconds")
         )
         self.primary_started = None if uptime is None else self._info_time - uptime
         self.evicts = info.get("maxmemory_policy", "").startswith("allkeys-")
         online = [replica for replica in replies.replica_lines(info) if replica.state == "online"]
         self.traffic = self.meter.read(self._info_time, info, [replica.offset for replica in online])
+        self.commands_per_second = self.meter.commands_per_second
         if len(self.nodes) > 1:
             due = self._due_offset(info)
             synced = [replica for replica in online if replica.lag <= _MAX_LAG_S and replica.offset >= due]

@@ -9,6 +9,8 @@ from typing import NamedTuple
 _COUNTERS = ("keyspace_hits", "keyspace_misses", "evicted_keys")
 #: Seconds over which rates are averaged. The history stores them once a minute.
 _WINDOW_S = 60.0
+#: Seconds for which instantaneous_ops_per_sec still counts a command: 16 samples of 0.1 s, and a margin.
+_SERVER_AVERAGE_S = 2.0
 
 
 class Traffic(NamedTuple):
@@ -51,8 +53,11 @@ class TrafficMeter:
     """Turns the counters of one shard's primary into rates."""
 
     def __init__(self) -> None:
-        #: Set this while Redkeep inspects keys. A server counts each such look as a hit.
+        #: Set this while Redkeep inspects keys. A server counts each such look as a command and a hit.
         self.inspected = False
+        #: the server's last figure that included no such looks, if it is not older than ``_WINDOW_S``
+        self.commands_per_second: int | None = None
+        self._inspected_at = self._commands_at = float("-inf")
         #: the time, the server's process, and the values of ``_COUNTERS`` of the last reply
         self._last: tuple[float, str, list[int | None]] | None = None
         self._intervals: deque[_Interval] = deque()
@@ -61,6 +66,12 @@ class TrafficMeter:
         def number(name: str) -> int | None:
             return int(text) if (text := info.get(name, "")).isdecimal() else None
 
+        if self.inspected:
+            self._inspected_at = now
+        if abs(now - self._inspected_at) >= _SERVER_AVERAGE_S:
+            self.commands_per_second, self._commands_at = number("instantaneous_ops_per_sec"), now
+        elif abs(now - self._commands_at) >= _WINDOW_S:
+            self.commands_per_second = None
         process, counters = info.get("run_id", ""), [number(name) for name in _COUNTERS]
         if self._last and self._last[1] == process and now > self._last[0]:
             # A counter falls after CONFIG RESETSTAT.

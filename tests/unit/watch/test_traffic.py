@@ -47,3 +47,17 @@ def test_history_without_these_figures_gets_them(tmp_path: Path) -> None:
     for hours in (1, 24, 720):
         (row,) = json.loads(StatusPage("shop", file).chart(hours))["traffic"]
         assert [row[key] for key in ("hit_rate", "evictions", "connections", "lag")] == [0.75, 2, 4, 7]
+
+
+def test_commands_leave_out_the_inspection_of_keys() -> None:
+    meter = TrafficMeter()
+    for now, inspected, reported, shown in [
+        (0, False, 100, 100),
+        (1, True, 7918, 100),
+        (2, False, 4000, 100),
+        (3, False, 120, 120),
+        (70, True, 7918, None),
+    ]:
+        meter.inspected = inspected
+        meter.read(now, {"instantaneous_ops_per_sec": str(reported)}, [])
+        assert meter.commands_per_second == shown
