@@ -110,3 +110,8 @@ def test_no_heading_comes_twice() -> None:
         headings = [line for line in lines if line[:1].isalpha()]
         assert len(headings) == len(set(headings))
         assert max(map(width, lines)) <= 80
+
+
+def test_a_default_is_not_called_accepted() -> None:
+    default = Finding("maxmemory-unset", "info", "a", "no limit", "why", "fix", accepted=True)
+    assert "Expected with this setup" in checked_text(_check_result(default))
