@@ -38,8 +38,8 @@ from redkeep.model.values import Value
 from redkeep.planning.budget import load_needs
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.backuptimes import record_problem, record_verified
 from redkeep.run.door import begin_change
+from redkeep.run.health.backuptimes import record_problem, record_verified
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts

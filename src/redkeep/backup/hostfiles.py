@@ -16,7 +16,7 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning import budget
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.backuptimes import store_id
+from redkeep.run.health.backuptimes import store_id
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 

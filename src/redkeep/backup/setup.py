@@ -19,7 +19,7 @@ from redkeep.messages import joined, tr
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import listed
 from redkeep.planning.derive import State
-from redkeep.run.backuptimes import record_problem
+from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 from redkeep.usecases.apply.services import Outcome, Secret, Service

@@ -34,11 +34,11 @@ from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.planning.recovery import load_remedy, promotions
-from redkeep.run.applied import as_applied
 from redkeep.run.edits.aofscan import at_next_start
 from redkeep.run.fixes import known_updates, state_and_software
-from redkeep.run.health import assess
-from redkeep.run.loadfailures import start_logs
+from redkeep.run.health.applied import as_applied
+from redkeep.run.health.assess import assess
+from redkeep.run.health.loadfailures import start_logs
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session

@@ -321,7 +321,7 @@ class Checkup(Value):
     health: Health | None = None
     #: ``None`` if Redkeep did not create the deployment
     updates: Updates | None = None
-    #: rewrites a text so that it advises no command that would be refused now (``run/postponed.py``)
+    #: rewrites a text so that it advises no command that would be refused now (``run/health/postponed.py``)
     postponed: Callable[[str], str] = field(default=lambda text: text, repr=False, compare=False)
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()

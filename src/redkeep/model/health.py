@@ -1,4 +1,4 @@
-"""The result of the judgement of health (``run/health.py``). ``status``, ``check``, ``apply`` and ``watch`` show it."""
+"""The result of the judgement of health (``run/health/assess.py``). ``status``, ``check``, ``apply`` and ``watch`` show it."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Condition(Value):
     command: str = field(default_factory=lambda: Run("check"))
     #: whether the text says what a person must do before any command helps
     by_hand: bool = False
-    #: the nodes that do not work because of this problem; it is then a cause of others (``planning/health/causes.py``)
+    #: the nodes that do not work because of this problem; it is then a cause of others (``run/health/causes.py``)
     stops: frozenset[str] = frozenset()
     #: the name of the problem that causes this one
     follows: str | None = None
@@ -85,7 +85,7 @@ class Health(Value):
     conditions: tuple[Condition, ...]
     #: whether a migration is under way
     migrating: bool = False
-    #: the command to run now (``run/verdict.py``). If problems have none, the first says what a person must do.
+    #: the command to run now (``run/health/verdict.py``). If problems have none, the first says what a person must do.
     next: Run | None = None
 
     @property

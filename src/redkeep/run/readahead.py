@@ -17,10 +17,10 @@ from redkeep.install import installers
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import EngineRequest
 from redkeep.planning.placing.membership import plan_membership
-from redkeep.run.backuptimes import recorded_on
 from redkeep.run.factsquery import facts_query
 from redkeep.run.fixes import software_of
 from redkeep.run.fleet import Fleet
+from redkeep.run.health.backuptimes import recorded_on
 
 Read = Literal["observation", "package", "software", "all software", "backups"]
 

@@ -62,7 +62,7 @@ class Session:
     last_seen: Callable[[], AppliedFile | None]
     #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
     temporary: bool = False
-    #: whether ``spec`` comes from the hosts' record, and not from ``file`` (``applied.py``)
+    #: whether ``spec`` comes from the hosts' record, and not from ``file`` (``health/applied.py``)
     from_record: bool = False
     #: whether ``spec`` leaves out an edit of ``file`` that waits for ``apply``
     hides_edit: bool = False

@@ -1,6 +1,6 @@
 """Verifies that a deployment is ready for applications.
 
-The nodes must meet the conditions of health (``health.py``). Then a test key is written and read on every shard, at
+The nodes must meet the conditions of health (``health/``). Then a test key is written and read on every shard, at
 the address that the primary announces to clients.
 """
 
@@ -27,8 +27,8 @@ from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.switchover import is_primary
-from redkeep.run.health import readiness
-from redkeep.run.proxyhealth import write_problem
+from redkeep.run.health.assess import readiness
+from redkeep.run.health.proxies import write_problem
 from redkeep.run.session import Session
 from redkeep.run.snapshots import save_snapshot
 from redkeep.run.waiting import Pending, wait_for

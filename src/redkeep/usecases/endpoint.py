@@ -19,7 +19,7 @@ from redkeep.planning.derive import State
 from redkeep.planning.endpoint import reachable_proxies, require_proxies
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import Probe
-from redkeep.run.proxyhealth import repair_command
+from redkeep.run.health.proxies import repair_command
 from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotating_roles
 from redkeep.state.secrets.secretsfile import CA

@@ -36,9 +36,9 @@ from redkeep.planning.successor import promotion_step
 from redkeep.planning.switchover import is_primary
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
+from redkeep.run.health.proxies import unchecked_proxies, write_problem
 from redkeep.run.observing import current_state, with_current_proxies
 from redkeep.run.opening import open_deployment
-from redkeep.run.proxyhealth import unchecked_proxies, write_problem
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.failover import fail_over

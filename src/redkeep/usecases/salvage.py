@@ -27,7 +27,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.recovery import intact_copy, load_remedy
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
-from redkeep.run.loadfailures import load_failures
+from redkeep.run.health.loadfailures import load_failures
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session

@@ -32,10 +32,10 @@ from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.reshard import primary_of_node
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.writewarnings import maxmemory_of
-from redkeep.run.applied import as_applied
 from redkeep.run.door import partner_texts
 from redkeep.run.fixes import known_updates, state_and_software
-from redkeep.run.health import assess, pending_steps
+from redkeep.run.health.applied import as_applied
+from redkeep.run.health.assess import assess, pending_steps
 from redkeep.run.jobs.lastrestore import restore_lines
 from redkeep.run.migration.observing import no_hosts_error
 from redkeep.run.olderfile import might_be_older, older_file_risk

@@ -137,7 +137,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     """
     from redkeep.planning.hostfiles.alerts import work_folder
     from redkeep.planning.identity import check_owner, require_applied
-    from redkeep.run.applied import as_applied
+    from redkeep.run.health.applied import as_applied
     from redkeep.run.observing import current_state
     from redkeep.run.opening import open_deployment
     from redkeep.watch.unattended import without_typing

@@ -28,8 +28,8 @@ from redkeep.model.finding import Command, Finding, fix_lines
 from redkeep.model.remedy import Remedy
 from redkeep.model.work import RestoreRequest
 from redkeep.run.door import partner_texts
+from redkeep.run.health.postponed import Postponing
 from redkeep.run.jobs.records import error_as_json, error_from_json
-from redkeep.run.postponed import Postponing
 
 
 @pytest.fixture

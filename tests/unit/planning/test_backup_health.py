@@ -4,7 +4,7 @@ import pytest
 
 from redkeep.model.checkup import BackupTimes
 from redkeep.planning.health.backups import backup_conditions
-from redkeep.run.backuptimes import stored_until
+from redkeep.run.health.backuptimes import stored_until
 
 
 @pytest.mark.parametrize(("journal", "advice"), [(True, "journalctl"), (False, "explain backup-overdue")])

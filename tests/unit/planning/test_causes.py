@@ -6,9 +6,9 @@ from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.health import MATCHES_FILE, NODES_ANSWER, NOT_REPLACED, Condition
 from redkeep.planning.health.backups import last_backup_condition
-from redkeep.planning.health.causes import by_cause
-from redkeep.run.postponed import Postponing
-from redkeep.run.verdict import verdict
+from redkeep.run.health.causes import by_cause
+from redkeep.run.health.postponed import Postponing
+from redkeep.run.health.verdict import verdict
 
 OPEN = Postponing({}, None, repairs=False)
 NO_MAJORITY = Postponing({}, None, False, ("a", "b"), has_majority=False, applies_without=False)

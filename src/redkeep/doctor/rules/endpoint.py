@@ -1,4 +1,4 @@
-"""Rules on the proxies of ``endpoint:``. ``run/proxyhealth.py`` judges them, for ``redkeep status`` too."""
+"""Rules on the proxies of ``endpoint:``. ``run/health/proxies.py`` judges them, for ``redkeep status`` too."""
 
 from __future__ import annotations
 

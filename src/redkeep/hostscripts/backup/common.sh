@@ -5,7 +5,7 @@ fail() {
     exit 1
 }
 
-# record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/backuptimes.py.
+# record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/health/backuptimes.py.
 record_failure() {
     [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
     fail "$@"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints what the backup script has recorded in FOLDER, as lines "NAME VALUE", for run/backuptimes.py.
+# Prints what the backup script has recorded in FOLDER, as lines "NAME VALUE", for run/health/backuptimes.py.
 # The arguments are the programs that the backup script needs.
 #include backup/storeduntil.sh
 [ -e "$FOLDER" ] || exit 0

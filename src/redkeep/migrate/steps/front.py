@@ -24,8 +24,8 @@ from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.migration.record import Migration
+from redkeep.run.health.proxies import write_problem
 from redkeep.run.observing import current_state
-from redkeep.run.proxyhealth import write_problem
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 from redkeep.wire.commandlog import is_own, without_port

@@ -1,1 +1,1 @@
-"""The conditions of health, as pure functions of an observation. ``run/health.py`` observes, and joins them."""
+"""The conditions of health, as pure functions of an observation. ``run/health/assess.py`` observes, and joins them."""

@@ -31,7 +31,7 @@ from redkeep.planning.provision import is_started
 from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.run.context import Context
 from redkeep.run.edits.trial import rejected_setting
-from redkeep.run.loadfailures import require_loadable
+from redkeep.run.health.loadfailures import require_loadable
 from redkeep.run.replicas import (
     STALL_SECONDS,
     saving_seconds,

@@ -30,7 +30,7 @@ from redkeep.planning.placing.unsafesettings import (
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.request import Request
 from redkeep.run.converge import StepResult
-from redkeep.run.health import assess
+from redkeep.run.health.assess import assess
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.removedhosts import RemovedHosts, contact_removed

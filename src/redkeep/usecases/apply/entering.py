@@ -11,7 +11,7 @@ from redkeep.planning.derive import State
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.run.door import begin_change
-from redkeep.run.health import only_repairs
+from redkeep.run.health.assess import only_repairs
 from redkeep.run.leftout import leave_out_missing
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session

@@ -27,7 +27,7 @@ from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.edits.checks import require_harmless
 from redkeep.run.edits.harm import Harm
 from redkeep.run.edits.takeback import TakeBack
-from redkeep.run.loadfailures import load_failures, require_loadable
+from redkeep.run.health.loadfailures import load_failures, require_loadable
 from redkeep.run.observing import current_state
 from redkeep.run.preconditions import require_all_hosts, require_majority
 from redkeep.run.session import Session

@@ -31,7 +31,7 @@ from redkeep.run.converge import StepResult
 from redkeep.run.door import begin_change
 from redkeep.run.edits.harm import Harm
 from redkeep.run.fixes import Software, known_updates, learn, state_and_software
-from redkeep.run.health import assess
+from redkeep.run.health.assess import assess
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session

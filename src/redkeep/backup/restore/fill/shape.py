@@ -12,7 +12,7 @@ from redkeep.keys.primaries import Primaries
 from redkeep.model.engine import Capability
 from redkeep.planning.derive import State
 from redkeep.planning.restore import REQUEST_KEY
-from redkeep.run.health import pending_steps
+from redkeep.run.health.assess import pending_steps
 from redkeep.run.session import Session
 
 #: A restart takes some seconds. In that time, a backup with fewer keys and less memory is copied and compared.

@@ -62,22 +62,22 @@ from redkeep.planning.migration.texts import status_of
 from redkeep.planning.nextstart import next_start_conditions
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.planner import steps_left
-from redkeep.run.applied import as_applied, is_comparable
-from redkeep.run.backuptimes import backup_times
-from redkeep.run.certificatehealth import certificate_conditions
 from redkeep.run.fleet import Fleet
-from redkeep.run.loadfailures import recovery_conditions
+from redkeep.run.health.applied import as_applied, is_comparable
+from redkeep.run.health.backuptimes import backup_times
+from redkeep.run.health.certificates import certificate_conditions
+from redkeep.run.health.loadfailures import recovery_conditions
+from redkeep.run.health.nodeprobes import Probes, probe_nodes
+from redkeep.run.health.postponed import Postponing, ask_door
+from redkeep.run.health.proxies import proxy_conditions
+from redkeep.run.health.replicalag import lag_conditions
+from redkeep.run.health.verdict import verdict
 from redkeep.run.migration.job import with_first_step
 from redkeep.run.migration.observing import migration_facts
-from redkeep.run.nodeprobes import Probes, probe_nodes
 from redkeep.run.observing import current_state
 from redkeep.run.olderfile import older_file_risk
-from redkeep.run.postponed import Postponing, ask_door
-from redkeep.run.proxyhealth import proxy_conditions
 from redkeep.run.removedhosts import RemovedHosts
-from redkeep.run.replicalag import lag_conditions
 from redkeep.run.session import Session
-from redkeep.run.verdict import verdict
 from redkeep.run.waiting import wait_for
 from redkeep.state.lock import lock_holder
 from redkeep.state.unfinished import restore_status

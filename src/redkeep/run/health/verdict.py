@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from redkeep.model.advice import Run
 from redkeep.model.health import MACHINES_ARE_MEMBERS, NOT_REPLACED, Condition, Health
-from redkeep.planning.health.causes import by_cause
-from redkeep.run.postponed import Postponing
+from redkeep.run.health.causes import by_cause
+from redkeep.run.health.postponed import Postponing
 
 _ONLY_LOOK = ("check", "status", "plan", "explain")
 

@@ -1,4 +1,4 @@
-"""Whether applications can write through each proxy of ``endpoint:``. ``health.py`` and ``verify.py`` ask this."""
+"""Whether applications can write through each proxy of ``endpoint:``. ``assess.py`` and ``run/verify.py`` ask this."""
 
 from __future__ import annotations
 
