@@ -1,4 +1,4 @@
-"""The result of the judgement of health (``run/health/assess.py``). ``status``, ``check``, ``apply`` and ``watch`` show it."""
+"""The result of the judgement of health (``run/health/``). ``status``, ``check``, ``apply`` and ``watch`` show it."""
 
 from __future__ import annotations
 

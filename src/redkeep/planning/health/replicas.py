@@ -1,4 +1,4 @@
-"""Replicas that have a working link, and still lack data: in a full sync, or behind. ``run/health/replicalag.py`` measures."""
+"""Replicas with a working link that lack data: in a full sync, or behind. ``run/health/replicalag.py`` measures."""
 
 from __future__ import annotations
 
