@@ -66,3 +66,8 @@ def wrap_wide(text: str, columns: int, first: str = "", rest: str = "") -> list[
             used += size + len(piece) - len(word)
             is_empty = False
     return [line.rstrip() for line in lines]
+
+
+def as_sentence(advice: str) -> str:
+    """Begins translated advice with a capital, unless it begins with the name of a node."""
+    return advice[:1].upper() + advice[1:] if advice.partition(" ")[0].isalpha() else advice

@@ -16,9 +16,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from redkeep.errors import ErrorKind
-from redkeep.messages import joined, tr
+from redkeep.messages import tr
 from redkeep.model.finding import by_key
-from redkeep.model.health import Health
+from redkeep.model.health import Advice, Health, as_text
 from redkeep.model.kept import KeptCopy
 from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.plan import Step
@@ -224,15 +224,17 @@ class MigrationStatus(Value):
     #: a name from ``planning/migration/states.py``
     state: str = ""
     #: all ways to continue, if the user must choose
-    choices: str = ""
+    choices: tuple[Advice, ...] = ()
     #: how far the first step has copied the keys, unless ``line`` says that
     progress: str = ""
 
     @property
+    def advice(self) -> tuple[Advice, ...]:
+        return self.choices or (Advice(tr("To continue"), self.next),)
+
+    @property
     def line(self) -> str:
-        if self.choices:
-            return joined("; ", [self.text, self.choices])
-        return tr("{state}. To continue: {next}", state=self.text, next=self.next)
+        return as_text(self.text, self.advice)
 
 
 class BackupTimes(Value):
@@ -270,13 +272,20 @@ class BackupTimes(Value):
     writes_awaited_since: int | None = None
     #: manual and scheduled snapshots that are under way
     running: tuple[RunningBackup, ...] = ()
+    #: false if the records of some host with backups were not read
+    is_complete: bool = True
+
+    @property
+    def snapshot_known(self) -> bool:
+        """The host that has verified a backup has the only record of it, until the others look at the store."""
+        return bool(self.snapshot) or (self.is_known and self.is_complete)
 
     @property
     def stores_writes(self) -> bool:
         return bool(self.writes or self.writes_awaited_since)
 
     def as_json(self) -> dict[str, Any]:
-        return self.as_dict("snapshot", "writes", "looked")
+        return self.as_dict("snapshot", "writes", "looked", "snapshot_known")
 
 
 class Unreplayable(Value):

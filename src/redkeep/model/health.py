@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from collections.abc import Iterable
 from typing import Any, Literal, get_args
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.messages.text import Suggestion, advised
 from redkeep.model.advice import Run
 from redkeep.model.transfer import Transfer
@@ -20,29 +20,75 @@ TOPICS: tuple[Topic, ...] = get_args(Topic)
 
 HealthState = Literal["ok", "migrating", "degraded", "down"]
 
-NODES_ANSWER = tr("every node answers")
-NOT_REPLACED = tr("the primary has not been replaced")
-MACHINES_ARE_MEMBERS = tr("every host is the machine that was set up")
-NO_HALF_RESTORE = tr("no restore is half done")
-WOULD_START = tr("every node would start again")
-SERVERS_SAVE = tr("every server saves its data")
-REPLICAS_ARE_CURRENT = tr("no replica lags")
-NO_FULL_SYNC = tr("no replica is in a full sync")
-HOSTS_CONNECT = tr("the hosts reach each other")
-ONE_PRIMARY = tr("there is one primary")
-REPLICAS_ARE_EQUAL = tr("every replica has its primary's keys")
-NO_OPEN_SLOTS = tr("no hash slot is half moved")
-CLEAR_CLIENTS = tr("clients in clear text find the primary")
-CLOCKS_ARE_RIGHT = tr("the clocks are right")
-STORE_IS_WHOLE = tr("the store still has the backups")
-TIMERS_HAVE_PROGRAMS = tr("the timers have their programs")
-NO_FOREIGN_NODE = tr("the Cluster has no foreign node")
-NO_FOREIGN_REPLICA = tr("the Sentinels can promote only members")
-LAST_BACKUP_WORKED = tr("the last backup succeeded")
-MATCHES_FILE = tr("the deployment matches its file")
-ACCEPTS_WRITES = tr("every primary accepts a write")
-MIGRATION_IN_ORDER = tr("the migration is in order")
-PROXIES_WORK, PROXIES_CURRENT = "every proxy leads to the primary", "every proxy is up to date"
+#: Scripts decide by these, so a released kind keeps its meaning. docs/scripting.md explains each of them, and
+#: ``run/health/causes.py`` orders them.
+Kind = Literal[
+    "address-changed", "address-wrong", "backup-failed", "backup-lost", "backup-not-running",
+    "backup-other-store", "backup-overdue", "backup-program-missing", "backup-store-unseen", "backup-unknown",
+    "backup-unverified", "cannot-start", "certificate-due", "certificate-expired", "clear-clients-lost",
+    "clock-wrong", "cluster-broken", "data-missing", "disk-full", "disk-low", "drift", "drift-unknown",
+    "failover-barred", "filter-broken", "foreign-node", "foreign-replica", "full-sync", "host-behind",
+    "host-down", "host-empty", "host-outdated", "host-removed", "keep-timed-out", "load-failed", "memory-full",
+    "memory-low", "migration-stuck", "network-cut", "no-failover", "no-writes", "node-down", "old-access",
+    "port-blocked", "port-taken", "primary-replaced", "primary-uncertain", "promotion-needed", "proxy-cut-off",
+    "proxy-down", "proxy-no-majority", "proxy-no-writes", "proxy-outdated", "proxy-unchecked",
+    "removed-host-runs", "replica-catching-up", "replica-differs", "replica-lags", "replica-unlinked",
+    "restore-unfinished", "save-failed", "sentinel-broken", "sentinels-disagree", "sentinels-down",
+    "slots-open", "two-primaries", "would-not-start", "writes-need-nodes", "writes-refused",
+]  # fmt: skip
+
+#: The problems because of which a write through a proxy fails.
+PROXY_FAILURES: tuple[Kind, ...] = ("proxy-down", "proxy-no-writes", "proxy-no-majority")
+PROXY_KINDS: tuple[Kind, ...] = (*PROXY_FAILURES, "proxy-cut-off", "proxy-unchecked", "proxy-outdated")
+
+
+class Advice(Value):
+    """One way to end a problem, or to find its cause."""
+
+    #: what to do, or when the command helps; empty if the command needs no words
+    action: str
+    #: a ``Run`` or a shell command; empty if a person must act
+    command: str = ""
+    #: what is lost by it
+    cost: str = ""
+    #: a template of ``action`` and ``cost``, if ``text`` names the cost too
+    form: str = ""
+    #: in place of a command that would be refused now: its name, and what it waits for
+    postponed: str = ""
+
+    @property
+    def lead(self) -> str:
+        return self.form.format(action=self.action, cost=self.cost) if self.form else self.action
+
+    @property
+    def text(self) -> str:
+        return joined(": ", filter(None, [self.lead, self.command, self.postponed]))
+
+    @property
+    def instruction(self) -> str:
+        return joined(": ", filter(None, [self.action, self.postponed]))
+
+    @property
+    def only_checks(self) -> bool:
+        """Whether it only leads to ``redkeep check``, which says nothing new once the cause is known."""
+        run = advised(self.command)
+        return run is not None and run.argv[1] == "check"
+
+    def as_json(self) -> dict[str, Any]:
+        return {"action": self.instruction, "command": self.command or None, "cost": self.cost}
+
+
+def as_text(fact: str, advice: Iterable[Advice]) -> str:
+    """Returns a problem as one text. Advice that is no sentence of its own continues the previous one."""
+    parts = [fact]
+    for each in advice:
+        parts += [". " if each.lead[:1].isupper() else "; " if each.lead else ": ", each.text]
+    return fact and joined("", parts)
+
+
+def harm(advice: Advice) -> int:
+    """A key that sorts the advice of several problems. Last is a loss that only the operator can decide on."""
+    return 0 if not advice.cost else 1 if advised(advice.command) else 2
 
 
 class Condition(Value):
@@ -51,22 +97,43 @@ class Condition(Value):
     topic: Topic
     name: str
     answer: Answer
-    #: unless the answer is "yes": what is wrong or unknown, and the command that ends that; empty if the answer is
-    #: unknown only because of another problem
-    text: str = ""
-    #: that command alone
-    command: str = field(default_factory=lambda: Run("check"))
-    #: whether the text says what a person must do before any command helps
+    #: the problem that there is unless the answer is "yes"
+    kind: Kind
+    #: what is wrong or unknown, without any command; empty if the answer is "yes", or another problem says it all
+    fact: str = ""
+    #: the least harmful first
+    advice: tuple[Advice, ...] = ()
+    #: the candidate for ``Health.next``. The default is the command of the first advice, or else ``redkeep check``.
+    command: str = ""
+    #: whether a person must act before any command helps
     by_hand: bool = False
-    #: the nodes that do not work because of this problem; it is then a cause of others (``run/health/causes.py``)
+    #: the nodes that do not work because of this problem
     stops: frozenset[str] = frozenset()
-    #: the name of the problem that causes this one
-    follows: str | None = None
+    #: the problem from which this one follows (``run/health/causes.py``)
+    cause: Condition | None = None
     #: for a problem that ends when this transfer does
     progress: Transfer | None = None
+    #: for a problem of memory: the server
+    node: str = ""
+
+    def __post_init__(self) -> None:
+        if not self.command:
+            object.__setattr__(self, "command", (self.advice and self.advice[0].command) or Run("check"))
 
     def as_json(self) -> dict[str, Any]:
-        return self.as_dict("topic", "name", "answer", "text", "command", "follows")
+        return self.as_dict("topic", "name", "answer", "text", "command", "follows", "kind", "fact", "advice")
+
+    @property
+    def text(self) -> str:
+        return as_text(self.fact, self.advice)
+
+    @property
+    def follows(self) -> str | None:
+        return self.cause.name if self.cause else None
+
+    @property
+    def is_problem(self) -> bool:
+        return self.answer != "yes" and bool(self.fact)
 
     @property
     def run(self) -> Suggestion | None:
@@ -74,10 +141,19 @@ class Condition(Value):
 
     @classmethod
     def unless(
-        cls, problem: str, topic: Topic, name: str, answer: Answer = "no", command: str = ""
+        cls,
+        fact: str,
+        topic: Topic,
+        name: str,
+        kind: Kind,
+        *advice: Advice,
+        answer: Answer = "no",
+        command: str = "",
     ) -> Condition:
-        """Returns a condition that holds if ``problem`` is empty."""
-        return cls(topic, name, answer if problem else "yes", problem, command or Run("check"))
+        """Returns a condition that holds if ``fact`` is empty."""
+        return (
+            cls(topic, name, answer, kind, fact, advice, command) if fact else cls(topic, name, "yes", kind)
+        )
 
 
 class Health(Value):
@@ -91,11 +167,11 @@ class Health(Value):
     @property
     def problems(self) -> tuple[Condition, ...]:
         """The conditions that are not known to hold."""
-        return tuple(c for c in self.conditions if c.answer != "yes" and c.text)
+        return tuple(c for c in self.conditions if c.is_problem)
 
     @property
     def replaced(self) -> Condition | None:
-        return next((c for c in self.conditions if c.name == NOT_REPLACED), None)
+        return next((c for c in self.conditions if c.kind in ("primary-replaced", "primary-uncertain")), None)
 
     @property
     def texts(self) -> tuple[str, ...]:
@@ -120,5 +196,9 @@ class Health(Value):
         return {"state": self.state, **{t: self.answer(t) for t in TOPICS}, **self.as_dict("problems")}
 
 
-def for_the_fix() -> str:
-    return tr("For the cause and the fix: {check}", check=Run("check"))
+def for_the_fix() -> Advice:
+    return Advice(tr("For the cause and the fix"), Run("check"))
+
+
+def to_repair() -> Advice:
+    return Advice(tr("To repair that"), Run("apply"))

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from redkeep.messages.text import concatenated
+from redkeep.model.health import Advice, as_text
 from redkeep.model.values import Value
 
 
 class Remedy(Value):
-    """``problem`` says what is wrong. ``advice`` says what ``command`` does and costs."""
-
     problem: str
-    advice: str
-    command: str
+    advice: Advice
+
+    @property
+    def command(self) -> str:
+        return self.advice.command
 
     def __str__(self) -> str:
-        return concatenated((self.problem, "; ", self.advice, ": ", self.command))
+        return as_text(self.problem, [self.advice])

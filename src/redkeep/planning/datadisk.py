@@ -16,6 +16,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.finding import Finding
+from redkeep.model.health import Advice
 from redkeep.model.topology import HostFacts, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.layout import ROOT_BASE
@@ -66,14 +67,9 @@ def missing_disk(node: DesiredNode, observed: Observed) -> str:
     return place.disk if place and not place.mounted else ""
 
 
-def missing_disk_text(node: DesiredNode, disk: str) -> str:
-    return tr(
-        "its data disk is not mounted at {disk}. On {host}: mount {quoted_disk}. Then: {command}",
-        disk=disk,
-        host=node.host,
-        quoted_disk=shlex.quote(disk),
-        command=Run("apply"),
-    )
+def missing_disk_problem(node: DesiredNode, disk: str) -> tuple[str, Advice]:
+    action = tr("On {host}: mount {disk}. Then", host=node.host, disk=shlex.quote(disk))
+    return tr("its data disk is not mounted at {disk}", disk=disk), Advice(action, Run("apply"))
 
 
 def check_data_disks(desired: Desired, observed: Observed) -> None:

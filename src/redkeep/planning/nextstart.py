@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from redkeep.messages import tr
-from redkeep.model.advice import Run
 from redkeep.model.checkup import number
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import listed
-from redkeep.model.health import WOULD_START, Condition, Topic
+from redkeep.model.health import Advice, Condition, Kind, Topic, as_text, to_repair
 from redkeep.model.nextstart import NOT_SETTINGS
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import has_lost_its_files
+
+_MAKE_ROOM = tr("Make room there; the host then repairs the file")
 
 
 def defers_unknown_settings(engine: Engine) -> bool:
@@ -62,13 +64,9 @@ def next_start_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
     def failing(subject: str, problem: str, stops: frozenset[str] = frozenset()) -> Condition:
-        text = tr(
-            "{name}: {problem}. To repair that: {command}",
-            name=subject,
-            problem=problem,
-            command=Run("apply"),
-        )
-        return Condition("deployment", WOULD_START, "no", text, Run("apply"), stops=stops)
+        kind: Kind = "cannot-start" if stops else "would-not-start"
+        name, fact = tr("every node would start again"), f"{subject}: " + problem
+        return Condition("deployment", name, "no", kind, fact, (to_repair(),), stops=stops)
 
     for host, facts in observed.facts.items():
         nodes = [node for node in desired.on(host) if node.name not in observed.adopted]
@@ -83,7 +81,8 @@ def next_start_conditions(desired: Desired, observed: Observed) -> Iterator[Cond
             if repair_lacks_room(node, observed):
                 stopped = frozenset([node.name]) - observed.views.keys()
                 topic: Topic = "writes" if stopped and len(desired.servers) == 1 else "deployment"
-                yield Condition(topic, WOULD_START, "no", room_request(node), by_hand=True, stops=stopped)
+                problem = failing(node.name, _no_room(node), stopped)
+                yield replace(problem, topic=topic, advice=(Advice(_MAKE_ROOM),), command="", by_hand=True)
         if nodes and (why := _barred(facts.next_start.barred)):
             yield failing(host, why, frozenset(n.name for n in nodes) - observed.views.keys())
         for unit, line in facts.next_start.overridden.items() if nodes else ():
@@ -140,10 +139,12 @@ def repair_lacks_room(node: DesiredNode, observed: Observed) -> bool:
     return _is_suspect(node, observed) and facts.disk_free <= size * 1.1 + (1 << 20)
 
 
-def room_request(node: DesiredNode) -> str:
+def _no_room(node: DesiredNode) -> str:
     return tr(
-        "{node}: its append-only file needs a repair, but the disk of {data} has no room for another copy. "
-        "Make room there; the host then repairs the file",
-        node=node.name,
+        "its append-only file needs a repair, but the disk of {data} has no room for another copy",
         data=node.paths.data,
     )
+
+
+def room_request(node: DesiredNode) -> str:
+    return as_text(f"{node.name}: " + _no_room(node), [Advice(_MAKE_ROOM)])

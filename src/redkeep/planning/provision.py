@@ -8,6 +8,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
+from redkeep.model.health import Advice
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.datadisk import missing_disk
@@ -137,14 +138,13 @@ def has_no_data(node: DesiredNode, observed: Observed, *, cluster: bool) -> bool
     return node.paths.data not in facts.existing_paths or node.paths.name in facts.blank_folders
 
 
-def lost_files_text(node: DesiredNode) -> str:
-    return tr(
-        "{node}: the files in {data} were deleted, so a restart would lose its data. "
-        "To save it again: {command}",
+def lost_files_problem(node: DesiredNode) -> tuple[str, tuple[Advice, ...]]:
+    fact = tr(
+        "{node}: the files in {data} were deleted, so a restart would lose its data",
         node=node.name,
         data=node.paths.data,
-        command=Run("apply"),
     )
+    return fact, (Advice(tr("To save it again"), Run("apply")),)
 
 
 def changed_files(

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import number
+from redkeep.model.health import Advice, Condition
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
-
-ENOUGH_SENTINELS = tr("enough Sentinels answer for a failover")
 
 #: A higher epoch is forged: each failover attempt adds one, so reaching this takes 30 years at one per second. After
 #: 2^64 - 1 the counter wraps to 0, and no Sentinel votes in an epoch lower than its own.
@@ -73,46 +72,39 @@ def refusing_peers(entry: SentinelEntry) -> list[Address]:
     ]
 
 
-def failover_conditions(
-    desired: Desired, views: Mapping[str, NodeView | Unreachable]
-) -> Iterator[tuple[str, str, Run]]:
-    """Yields (condition, problem, command) for each condition that a failover needs.
-
-    The problem says what is wrong and how to fix it. It is empty if the condition holds.
-    """
+def failover_conditions(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[Condition]:
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):
         unknown = {}  # an unknown address might belong to an unreachable host with no recorded address
-    problem = tr(
-        "unknown Sentinel {sentinels} counts as a voter: if it is gone, {apply} removes it. Otherwise find out "
-        "which deployment it belongs to",
-        sentinels=", ".join(map(str, unknown)),
-        apply=Run("apply"),
+    names = ", ".join(map(str, unknown))
+    yield Condition.unless(
+        names and tr("unknown Sentinel {sentinels} counts as a voter", sentinels=names),
+        "failover",
+        tr("only this deployment's Sentinels vote"),
+        "sentinel-broken",
+        Advice(tr("If it is gone, remove it"), Run("apply")),
+        Advice(tr("Otherwise find out which deployment it belongs to")),
     )
-    yield tr("only this deployment's Sentinels vote"), problem if unknown else "", Run("apply")
 
     too_few = dict.fromkeys(
         tr("{up} of {count} Sentinels answer, and {needed} must agree", up=up, count=count, needed=needed)
         for up, count, needed in map(votes, entries)
         if up < needed
     )
-    problem = tr(
-        "{too_few}. {apply} starts Sentinels that are down, and removes those that are gone",
-        too_few="; ".join(too_few),
-        apply=Run("apply"),
-    )
-    yield ENOUGH_SENTINELS, problem if too_few else "", Run("apply")
+    advice = Advice(tr("To start Sentinels that are down, and remove those that are gone"), Run("apply"))
+    name = tr("enough Sentinels answer for a failover")
+    yield Condition.unless(joined("; ", too_few), "failover", name, "sentinels-down", advice)
 
     epoch = max(map(epoch_of, entries), default=0)
     problem = tr(
-        "epoch {epoch} is too high to result from failovers, and can prevent the next failover. To reset the "
-        "epoch: {explain}",
-        epoch=epoch,
-        explain=Run("explain", "sentinel-epoch"),
+        "epoch {epoch} is too high to result from failovers, and can prevent the next failover", epoch=epoch
     )
-    yield (
-        tr("the Sentinels' epoch is plausible"),
+    yield Condition.unless(
         problem if epoch > MAX_PLAUSIBLE_EPOCH else "",
-        Run("check"),
+        "failover",
+        tr("the Sentinels' epoch is plausible"),
+        "no-failover",
+        Advice(tr("To reset the epoch"), Run("explain", "sentinel-epoch")),
+        command=Run("check"),
     )

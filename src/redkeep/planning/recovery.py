@@ -10,9 +10,11 @@ import time
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr
+from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.checkup import number
+from redkeep.model.finding import listed
+from redkeep.model.health import Advice
 from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
@@ -195,21 +197,44 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             automatic = tr("and the Cluster does not promote a replica that has restarted since")
         else:
             automatic = tr("and the Cluster has not promoted a replica yet")
-        yield (
-            primary,
-            Remedy(
-                tr(
-                    "the primary {primary} does not answer, {automatic}",
-                    primary=primary.name,
-                    automatic=automatic,
-                ),
-                tr(
-                    "{cost}. To accept that, and end the outage",
-                    cost=promotion_cost(observed, replica, primary.name),
-                ),
-                Run("promote", replica.name),
-            ),
+        fact = tr(
+            "the primary {primary} does not answer, {automatic}", primary=primary.name, automatic=automatic
         )
+        action = tr("end the outage")
+        if rest := outage_after_promotion(desired, observed, replica):
+            action = tr("promote the replica ({rest})", rest=rest)
+        cost, form = (
+            promotion_cost(observed, replica, primary.name),
+            tr("{cost}. To accept that, and {action}"),
+        )
+        yield primary, Remedy(fact, Advice(action, Run("promote", replica.name), cost, form))
+
+
+def outage_after_promotion(desired: Desired, observed: Observed, replica: DesiredNode) -> str:
+    """Says why some writes still fail after ``redkeep promote``. Empty if it ends the outage."""
+    view, is_for_all = observed.views[replica.name], lacks_majority(desired, observed)
+    shards = {node.shard: node for node in desired.servers}
+    down = [
+        node
+        for shard, node in sorted(shards.items())
+        if shard != replica.shard and not any(_serves(observed, n) for n in _shard(desired, node))
+    ]
+    if empty := [node.shard + 1 for node in down if not best_replica(desired, observed, node)]:
+        needs_all = view.config.get("cluster-require-full-coverage") == "yes"
+        if needs_all or len(shards) - len(empty) < majority(len(shards)):
+            return tr("the Cluster stays down: no copy of shard {shards} answers", shards=listed(empty))
+        return trn(
+            "shard {shards} stays down: no copy answers",
+            "shards {shards} stay down: no copy answers",
+            len(empty),
+            shards=listed(empty),
+        )
+    if down and not is_for_all:
+        return tr("other shards need a promotion too")
+    others = sum(n != replica and n.name in observed.views for n in _shard(desired, replica))
+    if number(view.config.get("min-replicas-to-write")) > others:
+        return tr("writes still fail: min-replicas-to-write needs more replicas")
+    return ""
 
 
 def intact_copy(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
@@ -234,13 +259,15 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
     """Returns what to do about a server that cannot load its files."""
     problem = tr('{node} cannot load its files. Its log says: "{error}"', node=node.name, error=failure.error)
     if not failure.damaged:
-        return Remedy(problem, tr("for the fix"), Run("check"))
+        return Remedy(problem, Advice(tr("for the fix"), Run("check")))
     salvage, copy = Run("salvage", node.name), intact_copy(desired, observed, node)
     if copy and _serves(observed, copy):
         return Remedy(
             problem,
-            tr("this keeps the damaged files, and lets it copy the data of {copy}", copy=copy.name),
-            salvage,
+            Advice(
+                tr("this keeps the damaged files, and lets it copy the data of {copy}", copy=copy.name),
+                salvage,
+            ),
         )
     if copy:
         remedy = next(
@@ -249,13 +276,14 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
         if remedy is None:
             return Remedy(
                 problem,
-                tr("{copy} has a copy. To see why it is not promoted yet", copy=copy.name),
-                Run("check"),
+                Advice(
+                    tr("{copy} has a copy. To see why it is not promoted yet", copy=copy.name), Run("check")
+                ),
             )
-        return Remedy(problem, remedy.advice, remedy.command)
+        return Remedy(problem, remedy.advice)
     if copy := loading_copy(desired, observed, node):
         advice = tr("{copy} is still loading its copy. Wait for that, then run", copy=copy.name)
-        return Remedy(problem, advice, Run("status"))
+        return Remedy(problem, Advice(advice, Run("status")))
     down = silent_copies(desired, observed, node)
     first = (
         tr("{down} might have an intact copy: start that first if you can. Otherwise, ", down=", ".join(down))
@@ -265,14 +293,9 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
     cost = tr("all writes after the damage are lost")
     if not desired.spec.aof or "reading the append only file" not in failure.error:
         cost = tr("all its keys can be lost, until you restore a backup")
+    action = tr("{first}this keeps the damaged files, and starts it with what can be read", first=first)
     return Remedy(
-        problem,
-        tr(
-            "{first}this keeps the damaged files, and starts it with what can be read; {cost}",
-            first=first,
-            cost=cost,
-        ),
-        salvage.conditional if down else salvage,
+        problem, Advice(action, salvage.conditional if down else salvage, cost, tr("{action}; {cost}"))
     )
 
 

@@ -14,6 +14,7 @@ from typing import Any, Literal
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.descent import Position, fork_of, holds_writes_after
+from redkeep.model.health import Advice, as_text
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -41,15 +42,20 @@ class Next(Value):
     #: "fill" deletes all keys. "finish" deletes nothing, and neither does "ask", which needs consent to finish.
     action: Literal["wait", "fill", "finish", "ask"]
     what: str
-    #: a sentence that ends with ``command``
-    advice: str
+    #: the words before ``command``
+    instruction: str
     command: Run
     #: the primaries that might lack restored keys
     doubtful: tuple[str, ...] = ()
 
     @property
+    def advice(self) -> Advice:
+        cost = tr("the keys of the backup replace the present ones") if self.action == "fill" else ""
+        return Advice(self.instruction, self.command, cost)
+
+    @property
     def text(self) -> str:
-        return tr("{what}. {advice}", what=self.what, advice=self.advice)
+        return as_text(self.what, [self.advice])
 
 
 def facts_of(observed: Observed) -> Facts:
@@ -91,9 +97,7 @@ def next_step(requests: Mapping[str, Any], facts: Facts) -> Next | None:
             if filled
             else tr("a restore is running, and keys may be missing until it ends")
         )
-        return Next(
-            "wait", what, tr("To see when it has ended: {command}", command=Run("status")), Run("status")
-        )
+        return Next("wait", what, tr("To see when it has ended"), Run("status"))
     command = RestoreRequest.read(record if isinstance(record, dict) else {}, released="id").command()
     doubtful = tuple(
         name
@@ -105,28 +109,20 @@ def next_step(requests: Mapping[str, Any], facts: Facts) -> Next | None:
             "a restore was interrupted, and an earlier release has not recorded whether keys are missing"
         )
         if lacks_stage(requests):
-            advice = tr(
-                "Finishing it deletes nothing if applications were let in again: {command}", command=command
-            )
+            advice = tr("Finishing it deletes nothing if applications were let in again")
             if facts.reopened:  # by the restore with all keys, or by apply with a part of them
                 return Next("ask", what, advice, command, tuple(facts.primaries))
             return Next("fill", what, advice, command)
-        advice = tr(
-            "Finishing it backs up the present keys, and then replaces them, also newer writes: {command}",
-            command=command,
-        )
+        advice = tr("Finishing it backs up the present keys, and then replaces them, also newer writes")
         return Next("fill", what, advice, command)
     if not filled or (doubtful and facts.closed):  # closed servers have no newer writes
         return Next(
             "fill",
             tr("a restore was interrupted: keys may be missing, and no backups are taken until it has ended"),
-            tr(
-                "Finish it first, because apply lets applications use the incomplete keys: {command}",
-                command=command,
-            ),
+            tr("Finish it first, because apply lets applications use the incomplete keys"),
             command,
         )
-    advice = tr("Finishing it deletes nothing: {command}", command=command)
+    advice = tr("Finishing it deletes nothing")
     if doubtful:
         what = tr(
             "a restore was interrupted before its keys were saved. After a restart or a failover, {nodes} might lack some",

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import number
+from redkeep.model.health import Advice, Condition, Kind
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.placing.placement import host_of
@@ -16,18 +16,11 @@ from redkeep.planning.placing.placement import host_of
 NEARLY_FULL = 0.9
 
 
-class WriteWarning(NamedTuple):
-    """A warning for the user. ``refused`` is true if writes are refused already."""
-
-    refused: bool
-    text: str
-    #: The text for a server that answers OOM although its memory is just below the limit, as it is between requests.
-    if_out_of_memory: str = ""
-    #: the servers that cannot save because of this full disk
-    stops: frozenset[str] = frozenset()
+ACCEPTS_WRITES, _HAS_ROOM = tr("every primary accepts a write"), tr("memory and disks have room")
 
 
-def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
+def write_warnings(observed: Observed) -> Iterator[Condition]:
+    """The topic is "writes" if writes are refused already."""
     for name, view in observed.views.items():
         if view.role == "primary":
             yield from server_warnings(name, view)
@@ -35,16 +28,20 @@ def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
         views = {name: view for name, view in observed.views.items() if host_of(name) == host}
         used = sum(view.memory for view in views.values())
         if facts.disk_free < used:
-            text = tr(
-                "{host}: {disk_free} of free disk space; a snapshot can need {used}. Make room there",
+            fact = tr(
+                "{host}: {disk_free} of free disk space; a snapshot can need {used}",
                 host=host,
                 disk_free=human(facts.disk_free),
                 used=human(used),
             )
-            yield WriteWarning(False, text, stops=frozenset(n for n in views if failed_saves(views[n])))
+            stops = frozenset(n for n in views if failed_saves(views[n]))
+            kind: Kind = "disk-full" if stops else "disk-low"
+            advice = Advice(tr("Make room there"))
+            yield Condition("deployment", _HAS_ROOM, "no", kind, fact, (advice,), by_hand=True, stops=stops)
 
 
-def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
+def server_warnings(name: str, view: NodeView, *, answers_oom: bool = False) -> Iterator[Condition]:
+    """A server can answer OOM although its memory is just below the limit, as it is between requests."""
     info, limit = view.info, maxmemory_of(view)
     policy = info.get("maxmemory_policy", "noeviction")
     # volatile-* policies evict only keys with a TTL
@@ -54,30 +51,43 @@ def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
     evicts = policy.startswith("allkeys-") or (policy != "noeviction" and has_keys_with_ttl)
     if limit and view.memory >= limit * NEARLY_FULL and not evicts:
         used = tr("{memory} of {limit}", memory=human(view.memory), limit=human(limit))
-        hint = tr("Raise `maxmemory` in the deployment file, then run {apply}", apply=Run("apply"))
-        full = tr(
-            "{name} refuses writes: its memory is full ({used}). {hint}", name=name, used=used, hint=hint
-        )
-        soon = tr(
-            "{name} will soon refuse writes: its memory is nearly full ({used}). {hint}",
-            name=name,
-            used=used,
-            hint=hint,
-        )
-        yield WriteWarning(True, full, full) if view.memory >= limit else WriteWarning(False, soon, full)
+        advice = (Advice(tr("Raise `maxmemory` in the deployment file, then run"), Run("apply")),)
+        if answers_oom or view.memory >= limit:
+            fact = tr("{name} refuses writes: its memory is full ({used})", name=name, used=used)
+            yield Condition(
+                "writes",
+                ACCEPTS_WRITES,
+                "no",
+                "memory-full",
+                fact,
+                advice,
+                Run("check"),
+                by_hand=True,
+                node=name,
+            )
+        else:
+            fact = tr(
+                "{name} will soon refuse writes: its memory is nearly full ({used})", name=name, used=used
+            )
+            yield Condition(
+                "deployment",
+                _HAS_ROOM,
+                "no",
+                "memory-low",
+                fact,
+                advice,
+                Run("check"),
+                by_hand=True,
+                node=name,
+            )
     saves = view.config.get("save", "") != ""
     stops_on_error = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
     if info.get("aof_last_write_status") == "err" or (
         info.get("rdb_last_bgsave_status") == "err" and stops_on_error
     ):
-        yield WriteWarning(
-            True,
-            tr(
-                "{name} refuses writes: it cannot save to its disk. For details: {check}",
-                name=name,
-                check=Run("check"),
-            ),
-        )
+        fact = tr("{name} refuses writes: it cannot save to its disk", name=name)
+        advice = (Advice(tr("For details"), Run("check")),)
+        yield Condition("writes", ACCEPTS_WRITES, "no", "writes-refused", fact, advice)
 
 
 def maxmemory_of(view: NodeView) -> int:

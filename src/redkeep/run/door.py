@@ -245,7 +245,7 @@ def _half_done(requests: Mapping[str, Any], migration: Facts | None) -> Iterator
             yield HalfDone("migration", what, ways)
         yield HalfDone("migration layout" if is_reshaped(migration) else "migration end", what, ways)
     if step := restore.next_step(requests, restore.Facts()):
-        yield HalfDone("restore", step.what, step.advice)
+        yield HalfDone("restore", step.what, step.advice.text)
     if requests.get("reshard"):
         yield HalfDone(
             "reshard", tr("a reshard is unfinished"), tr("to finish it: {reshard}", reshard=Run("reshard"))

@@ -19,6 +19,7 @@ from redkeep.errors import RedkeepError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import joined, tr
+from redkeep.model.health import Kind
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import RateMeter
@@ -43,6 +44,10 @@ class Check(Value):
     name: str
     ok: bool
     detail: str = ""
+    kind: Kind | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        return self.as_dict("name", "ok", "detail")
 
     @property
     def failure(self) -> str:
@@ -82,7 +87,7 @@ async def verify(
         conditions = await readiness(
             deployment.fleet, desired, Observed(state.observed.hosts, views, left_out=state.request.left_out)
         )
-        checks = [Check(c.name, c.answer == "yes", c.text) for c in conditions]
+        checks = [Check(c.name, c.answer == "yes", c.text, c.kind) for c in conditions]
         if all(c.ok for c in checks):
             checks += await _check_writes(deployment, state, views)
             checks += await _check_proxies(deployment, state, Observed({}, views))

@@ -139,7 +139,7 @@ async def _require_damage(deployment: Session, state: State, node: DesiredNode) 
         raise RefusedError(
             tr("nothing was changed: {reason}", reason=remedy.problem),
             where=node.host,
-            next=remedy.advice + ": " + remedy.command,
+            next=remedy.advice.text,
         )
     return failure
 

@@ -13,7 +13,11 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import joined, tr
 from redkeep.messages.text import Suggestion
 from redkeep.model.advice import Run
-from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK
+from redkeep.model.health import (
+    PROXY_FAILURES,
+    PROXY_KINDS,
+    Advice,
+)
 from redkeep.model.values import Value
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 
@@ -28,13 +32,16 @@ _MIN_PAUSE_S = 5.0
 class Problem(Value):
     #: what it affects: writes, failover, backups, nodes, endpoint or deployment
     topic: str
-    text: str
+    fact: str
     #: "no" if the topic is known to be bad, or "unknown"
     answer: str = "no"
     #: the command that ends the problem, or finds its cause
     command: str = field(default_factory=lambda: Run("status"))
     #: whether it follows from the nearest problem before it that is no effect
     is_effect: bool = False
+    advice: tuple[Advice, ...] = ()
+    #: the fact and the advice as ``redkeep status`` joins them; empty for a problem from elsewhere
+    text: str = ""
 
 
 class HealthReport(Value):
@@ -63,13 +70,13 @@ class HealthReport(Value):
         health = status["health"]
         answers = {topic: health[topic] for topic in ("writes", "failover", "backups") if health[topic]}
         # A proxy that is outdated or was not checked affects no other topic yet, so the watch has one for it.
-        of_proxies = [p for p in health["problems"] if p["name"] in (PROXIES_WORK, PROXIES_CURRENT)]
+        of_proxies = [p for p in health["problems"] if p.get("kind") in PROXY_KINDS]
         own = [p for p in of_proxies if p["topic"] == "deployment"]
         if own:
             answers["endpoint"] = "no" if any(p["answer"] == "no" for p in own) else "unknown"
         elif status.get("proxies") and not of_proxies:
             answers["endpoint"] = "yes"
-        found = {p["answer"] for p in of_proxies if p["name"] == PROXIES_WORK and p["topic"] != "failover"}
+        found = {p["answer"] for p in of_proxies if p["kind"] in (*PROXY_FAILURES, "proxy-unchecked")}
         if any(not proxy.get("primary") for proxy in status.get("proxies", ())) and health["writes"] != "yes":
             found.add("unknown")  # without a primary, no write was tried
         proxy_writes = "no" if "no" in found else "unknown" if found else "yes"
@@ -78,10 +85,19 @@ class HealthReport(Value):
             [
                 Problem(
                     "endpoint" if p in own else p["topic"],
-                    p["text"],
+                    p.get("fact", p["text"]),  # earlier releases have only the text
                     p["answer"],
                     Suggestion.received(p["command"], p.get("next_argv")),
                     bool(p["follows"]),
+                    tuple(
+                        Advice(
+                            a["action"],
+                            Suggestion.received(a["command"] or "", a.get("next_argv")),
+                            a["cost"],
+                        )
+                        for a in p.get("advice", ())
+                    ),
+                    p["text"],
                 )
                 for p in health["problems"]
             ],

@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
 from redkeep.messages import joined
+from redkeep.messages.columns import as_sentence
+from redkeep.model.health import Advice
 from redkeep.model.values import Value
 from redkeep.watch.checkups import HealthReport
 from redkeep.watch.texts import Texts, capitalized
 
 #: Maximum number of further problems in a message. WeCom takes only 2,048 bytes.
 _MAX_PROBLEMS = 2
-#: The texts of ``redkeep status`` end with advice, and its JSON does not say where that begins.
-_AFTER_CLAUSE = re.compile(r"(?<=[.;] )|(?<=[。；])")
-_AFTER_SENTENCE = re.compile(r"(?<=\. )|(?<=。)")
-_COMMAND = re.compile(r"\bredkeep [a-z]")
 
 
 class NextStep(Value):
     """All texts are translated. If there is a ``command``, no text names another one."""
 
-    #: empty while ``redkeep status`` has not answered. Without a ``command``, it says what a person must do.
+    #: empty while ``redkeep status`` has not answered. Further lines say what a person can do first.
     cause: str = ""
     #: the problems that follow from the cause, and those that do not
     effects: Sequence[str] = ()
@@ -49,47 +46,44 @@ def next_step(texts: Texts, health: HealthReport | None) -> NextStep:
     if not (health and health.problems and texts.managed):
         return NextStep(lead=what_to_do, command=texts.status_command)
     first, command = health.problems[0], health.next
-    said = {problem: texts.quoted(problem.text) for problem in health.problems}
-    # An error of redkeep status begins with that command's name.
-    cause = _facts(said[first]) if command and health.state != "unknown" else said[first]
-    lead, note = what_to_do, ""
-    # The sentence around the command says when it helps, and what it costs.
-    source = next((p for p in said if command and p.command == command and command in said[p]), None)
-    if source and health.state != "unknown":
-        before, _, after = said[source].partition(command)
-        *earlier, clause = _AFTER_CLAUSE.split(before)
-        rest, *later = _AFTER_CLAUSE.split(after)
-        note = _facts("".join(later))
-        if not rest.strip(".;。； ") and earlier and not _COMMAND.search(clause):
-            lead = texts.titled(clause.rstrip(":： "), "") if clause.strip() else lead
-        if source is not first and (facts := _facts(said[source])):
-            lead = f"{facts}\n{lead}"
-    shown = cause + lead
+    # Without a command, a person must choose among all ways.
+    ways = [way for way in first.advice if not (command and way.command)]
+    lines = [_fact(texts, first.fact), *(line for way in ways for line in _advice_lines(texts, way))]
+    lead, note, shown = what_to_do, "", {first.fact}
+    offers = ((p, way) for p in health.problems for way in p.advice if command and way.command == command)
+    if offer := next(offers, None):
+        source, way = offer
+        lead = texts.titled(as_sentence(texts.quoted(way.action)), "") if way.action else lead
+        note = _cost(texts, way)
+        if source.fact not in shown:
+            shown.add(source.fact)
+            lead = f"{_fact(texts, source.fact)}\n{lead}"
     effects: list[str] = []
     others: list[str] = []
     is_effect = True
     for problem in health.problems[1:]:
         is_effect = is_effect and problem.is_effect
-        # The later sentences of a problem say how to end it.
-        if (facts := _AFTER_SENTENCE.split(_facts(said[problem]))[0].strip()) not in shown:
-            shown += facts
-            (effects if is_effect else others).append(facts)
-    return NextStep(
-        _as_sentence(cause), effects, others, _as_sentence(lead) if command else "", command, note
-    )
+        if problem.fact not in shown:
+            shown.add(problem.fact)
+            (effects if is_effect else others).append(texts.quoted(problem.fact))
+    return NextStep(joined("\n", lines), effects, others, lead if command else "", command, note)
 
 
-def _as_sentence(text: str) -> str:
+def _fact(texts: Texts, fact: str) -> str:
     """The names of nodes, hosts and commands keep their spelling."""
-    return capitalized(text) if re.match("(the|a|an|no|this|it) ", text) else text
+    text = texts.quoted(fact)
+    return capitalized(text) if text.startswith(("the ", "a ", "an ", "no ", "this ", "it ")) else text
 
 
-def _facts(text: str) -> str:
-    """Returns the clauses before the first one with a command, or else the words before that command."""
-    if not (command := _COMMAND.search(text)):
-        return text.strip()
-    *clauses, last = _AFTER_CLAUSE.split(text[: command.start()])
-    return "".join(clauses).rstrip(";； ") or last.rstrip(":：,， ")
+def _advice_lines(texts: Texts, advice: Advice) -> list[str]:
+    line = as_sentence(texts.quoted(advice.action)) or texts.tr("What to do")
+    if advice.command:
+        line = texts.titled(line, advice.command)
+    return [line, _cost(texts, advice)] if advice.cost else [line]
+
+
+def _cost(texts: Texts, advice: Advice) -> str:
+    return advice.cost and texts.tr("Cost: {cost}", cost=texts.quoted(advice.cost))
 
 
 def remaining(texts: Texts, health: HealthReport | None) -> str:
@@ -103,7 +97,7 @@ def remaining(texts: Texts, health: HealthReport | None) -> str:
         else texts.tr("It is not known yet whether everything else is in order.")
     )
     findings = health.problems[: _MAX_PROBLEMS + 1] if health and not texts.managed else ()
-    return joined("\n", [first, *(texts.quoted(p.text) for p in findings), next_step(texts, health).text])
+    return joined("\n", [first, *(texts.quoted(p.fact) for p in findings), next_step(texts, health).text])
 
 
 def health_warning(texts: Texts, topic: str, health: HealthReport) -> str:

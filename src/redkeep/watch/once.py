@@ -66,7 +66,12 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
     for problem in health.problems:
         severity = "error" if health.state == "down" and problem.topic == "writes" else "warning"
         findings.append(
-            {"severity": severity, "subject": problem.topic, "text": recognized(problem.text), "next": advice}
+            {
+                "severity": severity,
+                "subject": problem.topic,
+                "text": recognized(problem.text or problem.fact),
+                "next": advice,
+            }
         )
     for copy in health.kept:
         text, _, kept_advice = kept_lines(texts, [copy]).partition("\n")

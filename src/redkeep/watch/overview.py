@@ -27,7 +27,7 @@ def inventory(status: Mapping[str, Any], sentinels: int) -> dict[str, Any]:
         "sentinels": [roles.count("sentinel"), sentinels],
         "backup": backup
         and {"good": status["health"]["backups"] == "yes"}
-        | {key: backup.get(key) for key in ("snapshot", "writes", "looked")},
+        | {key: backup.get(key) for key in ("snapshot", "writes", "looked", "snapshot_known")},
     }
 
 

@@ -26,4 +26,6 @@ def trouble_box(
 
 
 def box_text(box: dict[str, Any]) -> str:
-    return "\n".join(filter(None, [box["seen"], box["outlook"], box["cause"], box["lead"] + box["command"]]))
+    return "\n".join(
+        filter(None, [box["seen"], box["outlook"], box["cause"], box["lead"] + box["command"], box["note"]])
+    )

@@ -25,6 +25,7 @@ from redkeep.messages.text import advised, commands_of
 from redkeep.messages.translation import translated
 from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, WITHOUT_FILE, Run, Subject, again
 from redkeep.model.finding import Command, Finding, fix_lines
+from redkeep.model.health import Advice
 from redkeep.model.remedy import Remedy
 from redkeep.model.work import RestoreRequest
 from redkeep.run.door import partner_texts
@@ -183,7 +184,7 @@ def test_the_command_follows_each_edit_of_the_advice(typed):
         lambda text: tr(
             "{count:,} {name!r} {{}} {error}", count=1000, name="a", error=RedkeepError("a", next=text)
         ),
-        lambda text: str(Remedy("a", text, "b")),
+        lambda text: str(Remedy("a", Advice(text, "b"))),
         lambda text: translated(text, "zh"),
         lambda text: translated("a: " + text + ".", "zh"),
         lambda text: translated(recognized(text[:], "zh"), "zh"),

@@ -46,7 +46,9 @@ def test_the_cause_of_an_outage_is_shown_in_full() -> None:
 def test_a_suppressed_finding_does_not_hide_that_writes_fail() -> None:
     down = replace(node(6380), view=Unreachable("refused", refused=True))
     snapshot = checkup(node(6379), down, spec=spec("suppress: [{rule: host-down, because: a test}]\n"))
-    health = Health((Condition("writes", "every primary accepts a write", "no", "it refuses writes"),))
+    health = Health(
+        (Condition("writes", "every primary accepts a write", "no", "writes-refused", "it refuses writes"),)
+    )
     result = run_rules(
         replace(snapshot, visits={**snapshot.visits, down.address: Visit("refused")}, health=health)
     )

@@ -23,3 +23,8 @@ def test_all_problems_of_a_server_that_is_ahead_advise_its_restart():
 def test_the_newest_chain_of_the_worst_shard_counts():
     assert stored_until([(90, "0-99"), (10, "100-16383"), (50, "100-16383")]) == 50
     assert stored_until([(90, "0-99"), (90, "damaged"), (90, "")]) is None
+
+
+def test_no_record_of_a_backup_means_unknown_while_a_host_is_off():
+    (problem,) = [c for c in backup_conditions(BackupTimes(0, is_complete=False), 60, 9000, "shop") if c.text]
+    assert (problem.answer, "verified yet" in problem.text) == ("unknown", False)

@@ -1,12 +1,20 @@
 """The order of problems, and the one next step."""
 
+import re
+from pathlib import Path
+from typing import get_args
+
 import pytest
 
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
-from redkeep.model.health import MATCHES_FILE, NODES_ANSWER, NOT_REPLACED, Condition
+from redkeep.model.health import (
+    Advice,
+    Condition,
+    Kind,
+)
 from redkeep.planning.health.backups import last_backup_condition
-from redkeep.run.health.causes import by_cause
+from redkeep.run.health.causes import ORDER, by_cause
 from redkeep.run.health.postponed import Postponing
 from redkeep.run.health.verdict import verdict
 
@@ -14,24 +22,24 @@ OPEN = Postponing({}, None, repairs=False)
 NO_MAJORITY = Postponing({}, None, False, ("a", "b"), has_majority=False, applies_without=False)
 
 
-def problem(topic, name, *command, **more):
-    run = Run(*command or ["check"])
-    return Condition(topic, name, more.pop("answer", "no"), f"{name}: " + run, run, **more)
+def problem(topic, kind, *command, answer="no", **more):
+    return Condition(topic, kind, answer, kind, kind, (Advice("", Run(*command or ["check"])),), **more)
 
 
 def problems():
     return {
-        "off": problem("nodes", NODES_ANSWER, answer="unknown", by_hand=True, stops=frozenset("a")),
-        "stopped": problem("nodes", NODES_ANSWER, "apply", stops=frozenset("c")),
-        "unlinked": problem("nodes", "unlinked"),
-        "votes": problem("failover", "votes", "apply", follows=NODES_ANSWER),
-        "promote": problem("writes", "promote", "promote", "c", follows=NODES_ANSWER),
-        "expired": problem("deployment", "expired", "apply", stops=frozenset("c")),
-        "silent": problem("nodes", NODES_ANSWER, stops=frozenset("c")),
-        "differs": problem("deployment", MATCHES_FILE, "apply"),
-        "overdue": problem("backups", "overdue", "backup now"),
-        "full": problem("writes", "full", by_hand=True),
-        "replaced": problem("writes", NOT_REPLACED, by_hand=True),
+        "off": problem("nodes", "host-down", answer="unknown", by_hand=True, stops=frozenset("a")),
+        "stopped": problem("nodes", "node-down", "apply", stops=frozenset("c")),
+        "unlinked": problem("nodes", "replica-unlinked"),
+        "votes": problem("failover", "sentinels-down", "apply"),
+        "promote": problem("writes", "promotion-needed", "promote", "c"),
+        "expired": problem("deployment", "certificate-expired", "apply", stops=frozenset("c")),
+        "silent": problem("nodes", "node-down", stops=frozenset("c")),
+        "differs": problem("deployment", "drift", "apply"),
+        "overdue": problem("backups", "backup-overdue", "backup now"),
+        "full": problem("writes", "memory-full", by_hand=True),
+        "proxy": problem("writes", "proxy-no-writes"),
+        "replaced": problem("writes", "primary-replaced", by_hand=True),
     }
 
 
@@ -55,6 +63,7 @@ def problems():
         ("overdue full differs", OPEN, "full overdue differs", None),
         ("stopped replaced", OPEN, "replaced stopped", None),
         ("overdue", OPEN, "overdue", "backup now"),
+        ("proxy full", OPEN, "full -proxy", None),
         ("", OPEN, "", None),
     ],
 )
@@ -68,7 +77,20 @@ def test_the_cause_comes_first_and_has_the_next_step(given, door, order, step):
 
 def test_a_refused_command_says_which_hosts_it_waits_for():
     (votes,) = verdict([problems()["votes"]], NO_MAJORITY).problems
-    assert (votes.text, votes.command) == ("votes: apply (once a, b can be reached)", "redkeep status")
+    assert (votes.text, votes.command) == (
+        "sentinels-down: apply (once a, b can be reached)",
+        "redkeep status",
+    )
+    assert votes.as_json()["advice"] == [
+        {"action": "apply (once a, b can be reached)", "command": None, "cost": ""}
+    ]
+
+
+def test_every_kind_has_a_place_in_the_order_and_in_the_manual():
+    page = (Path(__file__).parents[3] / "docs/scripting.md").read_text()
+    table = page.partition("### Kinds of problems")[2].partition("\n## ")[0]
+    documented = re.findall(r"`([a-z-]+)`", "".join(re.findall(r"(?m)^\|[^|]*", table)[2:]))
+    assert sorted(ORDER) == sorted(get_args(Kind)) == sorted(documented)
 
 
 def test_there_is_no_step_while_another_command_runs():
@@ -77,5 +99,5 @@ def test_there_is_no_step_while_another_command_runs():
 
 def test_a_change_by_hand_is_undone_before_a_failed_backup_is_repeated():
     failed = last_backup_condition(BackupTimes(1, problem="h1: appendonly is off on h1:6379"))
-    drift = Condition("deployment", MATCHES_FILE, "no", "it differs", Run("apply"))
+    drift = problems()["differs"]
     assert [c.command for c in by_cause([failed, drift])] == [Run("apply"), Run("backup now")]

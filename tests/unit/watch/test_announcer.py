@@ -10,7 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.health import PROXIES_WORK, Condition, Health
+from redkeep.model.health import (
+    Advice,
+    Condition,
+    Health,
+)
 from redkeep.model.kept import KeptCopy
 from redkeep.watch import announcer, clock, history, notify, outbox
 from redkeep.watch.announcer import Announcer
@@ -245,14 +249,14 @@ async def test_lasting_problem_of_status_and_its_end_are_announced_once(
 
 async def test_an_application_host_that_cannot_be_reached_is_announced(scene: Scene, monkeypatch) -> None:
     def report(*conditions: Condition) -> HealthReport:
-        health = Health((Condition("writes", "writes work", "yes"), *conditions))
+        health = Health((Condition("writes", "writes work", "yes", "no-writes"), *conditions))
         document = {"state": health.state, "health": health.as_json(), "kept": [], "nodes": []}
         return HealthReport.of_status(document | {"proxies": [{"host": "web-1"}]})
 
     monkeypatch.setitem(announcer._CONFIRM_S, "unknown", 0)
     async with scene.watching() as watch:
         for health in (
-            report(Condition("deployment", PROXIES_WORK, "unknown", "web-1: no answer")),
+            report(Condition("deployment", "proxies", "unknown", "proxy-unchecked", "web-1: no answer")),
             report(),
         ):
             watch.health = health
@@ -268,13 +272,19 @@ async def test_an_application_host_that_cannot_be_reached_is_announced(scene: Sc
 HOSTS_OFF = HealthReport(
     "down",
     [
-        Problem("nodes", "x:1: the host cannot be reached. If it is lost: redkeep apply --lost x", "unknown"),
+        Problem(
+            "nodes",
+            "x:1: the host cannot be reached",
+            "unknown",
+            advice=(Advice("If it is lost", "redkeep apply --lost x"),),
+        ),
         Problem(
             "writes",
-            "y:1 has the data. To promote it: redkeep promote y:1",
+            "y:1 has the data",
             "no",
             "redkeep promote y:1",
             True,
+            (Advice("To promote it", "redkeep promote y:1"),),
         ),
     ],
     {"writes": "no"},

@@ -6,13 +6,13 @@ import pytest
 from tests.unit.watch.test_announcer import DOWN, Scene
 from tests.unit.watch.test_announcer import scene as scene
 
-from redkeep.model.health import PROXIES_WORK, Condition, Health
+from redkeep.model.health import Condition, Health
 from redkeep.watch import clock
 from redkeep.watch.checkups import HealthReport
 
 
 def report(*problems: Condition) -> HealthReport:
-    health = Health((Condition("writes", "a primary", "yes"), *problems)).as_json()
+    health = Health((Condition("writes", "a primary", "yes", "no-writes"), *problems)).as_json()
     health["problems"] = [problem.as_json() for problem in problems]
     proxies = [{"primary": None if problems else "x:1"}]
     return HealthReport.of_status(
@@ -23,8 +23,11 @@ def report(*problems: Condition) -> HealthReport:
 @pytest.mark.parametrize(
     ("problem", "words"),
     [
-        (Condition("writes", PROXIES_WORK, "no", "web: no primary"), "endpoint fail"),
-        (Condition("deployment", PROXIES_WORK, "unknown", "web: not checked"), "not confirmed"),
+        (Condition("writes", "proxies", "no", "proxy-no-writes", "web: no primary"), "endpoint fail"),
+        (
+            Condition("deployment", "proxies", "unknown", "proxy-unchecked", "web: not checked"),
+            "not confirmed",
+        ),
     ],
 )
 async def test_writes_work_again_only_through_the_proxies(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from redkeep.model.health import Advice, Condition, for_the_fix
 from redkeep.watch import clock
 from redkeep.watch.checkups import HealthReport
 from redkeep.watch.incidents import Incident, Outage
@@ -15,26 +16,16 @@ from redkeep.watch.texts import ENGLISH, Texts
 
 PROMOTE = "redkeep promote c:6379"
 HOSTS_OFF = (
-    "a:6379, b:6379: the host cannot be reached. Start it, or let this computer reach its SSH port. "
-    "If it is lost for good, remove or replace it in the deployment file, then: redkeep apply --lost a --lost b"
+    "a:6379: the host cannot be reached",
+    Advice("Start it"),
+    Advice("If it is lost", "redkeep apply --lost a", "its writes are lost"),
 )
-NO_VOTE = (
-    "the primary a:6379 does not answer, and too few hosts are left for a vote on its successor; c:6379 has 9 keys. "
-    "Writes that only a:6379 has are then missing, and a:6379 comes back as a replica. "
-    f"To accept that, and end the outage: {PROMOTE}"
-)
-NO_PRIMARY = "no primary answers. For the cause and the fix: redkeep check"
+NO_VOTE = "the primary a:6379 does not answer", Advice("end the outage", PROMOTE, "writes are then missing")
+NO_PRIMARY = "no primary answers", for_the_fix()
 
 
-def problem(topic: str, text: str, command: str = "redkeep check", follows: str | None = None) -> dict:
-    return {
-        "topic": topic,
-        "name": topic,
-        "answer": "no",
-        "text": text,
-        "command": command,
-        "follows": follows,
-    }
+def problem(topic: str, fields: tuple, follows: str | None = None) -> dict:
+    return Condition(topic, topic, "no", "no-writes", fields[0], fields[1:]).as_json() | {"follows": follows}
 
 
 def status(step: str | None, *problems: dict) -> dict:
@@ -47,7 +38,7 @@ OUTAGE = status(
     PROMOTE,
     problem("nodes", HOSTS_OFF),
     problem("writes", NO_PRIMARY, follows="nodes"),
-    problem("writes", NO_VOTE, PROMOTE, "nodes"),
+    problem("writes", NO_VOTE, "nodes"),
     problem("failover", NO_PRIMARY, follows="nodes"),
 )
 
@@ -59,9 +50,9 @@ def commands_in(text: str) -> list[str]:
 def test_step_has_one_command_and_says_what_it_costs() -> None:
     step = next_step(ENGLISH, HealthReport.of_status(OUTAGE))
     assert commands_in(step.text) == [PROMOTE]
-    assert step.cause.endswith("reach its SSH port.")
-    assert step.effects == ["no primary answers."]
-    assert "are then missing" in step.lead
+    assert step.cause.endswith("Start it")
+    assert step.effects == ["no primary answers"]
+    assert "are then missing" in step.note
 
 
 def test_step_is_translated() -> None:
@@ -73,15 +64,25 @@ def test_step_is_translated() -> None:
 
 def test_without_a_command_the_cause_says_what_a_person_must_do() -> None:
     step = next_step(ENGLISH, HealthReport.of_status(status(None, *OUTAGE["health"]["problems"][:2])))
-    assert (step.cause, step.advice, step.effects) == (HOSTS_OFF, "", ["no primary answers."])
+    assert (step.advice, step.effects) == ("", ["no primary answers"])
+    assert step.cause.splitlines()[1:] == [
+        "Start it",
+        "If it is lost: redkeep apply --lost a",
+        "Cost: its writes are lost",
+    ]
 
 
 def test_condition_of_the_command_stays_with_it() -> None:
-    text = "a:1: no answer. If it only runs a slow command, wait. If it hangs: redkeep restart a:1"
-    health = HealthReport.of_status(
-        status("redkeep restart a:1", problem("nodes", text, "redkeep restart a:1"))
-    )
-    assert next_step(ENGLISH, health).text == text.replace(" If it hangs", "\nIf it hangs")
+    fields = "a:1: no answer", Advice("Wait"), Advice("If it hangs", "redkeep restart a:1")
+    health = HealthReport.of_status(status("redkeep restart a:1", problem("nodes", fields)))
+    assert next_step(ENGLISH, health).text == "a:1: no answer\nWait\nIf it hangs: redkeep restart a:1"
+
+
+def test_a_fact_is_never_cut_even_if_an_earlier_release_has_no_fields() -> None:
+    fact = "a:1: the user redkeep cannot write. Its disk is read-only"
+    new = problem("nodes", (fact,))
+    for each in (new, {key: new[key] for key in new.keys() - {"kind", "fact", "advice"}}):
+        assert next_step(ENGLISH, HealthReport.of_status(status("redkeep apply", each))).cause == fact
 
 
 def test_failed_status_gives_the_advice_of_its_error() -> None:
@@ -90,9 +91,7 @@ def test_failed_status_gives_the_advice_of_its_error() -> None:
 
 
 def test_warning_about_backups_is_not_hidden_by_another_problem() -> None:
-    backups = problem(
-        "backups", "no backup is verified. To take one: redkeep backup now", "redkeep backup now"
-    )
+    backups = problem("backups", ("no backup is verified", Advice("To take one", "redkeep backup now")))
     health = HealthReport.of_status(status(None, problem("nodes", HOSTS_OFF), backups))
     assert commands_in(health_warning(ENGLISH, "backups", health)) == ["redkeep backup now"]
 

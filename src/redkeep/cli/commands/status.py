@@ -11,16 +11,18 @@ from redkeep.cli.inputs import load_spec, with_adopted_password
 from redkeep.cli.keptreport import losses_text
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_login_options
 from redkeep.cli.output import bullets, clean, out, show, table, wrapped
+from redkeep.cli.problems import problem_forms
 from redkeep.cli.running import ERRORS_FOUND, run
-from redkeep.messages import joined, tr
+from redkeep.messages import joined, tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.health import for_the_fix
+from redkeep.model.finding import listed
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import BackupTimes
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve, Emit
     from redkeep.model.targets import Access
     from redkeep.usecases.status import NodeStatus, Status
@@ -35,15 +37,12 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
     The exit status is 3 if clients cannot write.
     """
     spec = load_spec(file)
-    shown: list[NodeStatus] = []
+    shown: list[str] = []
 
     def preview(nodes: Sequence[NodeStatus], pending: Sequence[str]) -> None:
-        # The state of a replica is not final before its primary has answered.
-        shown.extend(n for n in nodes if (n.primary or "").partition(":")[0] not in pending)
-        title = tr(
-            "{name}: no answer yet from {hosts}. The other hosts:", name=spec.name, hosts=", ".join(pending)
-        )
-        out(joined("\n\n", [title, _table(nodes, nodes, spec.mode, pending), ""]))
+        text = _preview(spec.name, nodes, pending)
+        shown.extend(text.splitlines())
+        out(text)
 
     if spec.adopted:
         from redkeep.doctor.adopted.adoptedstatus import adopted_status
@@ -62,11 +61,13 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
             )
 
         result = run(look)
-    losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.stores_writes))
-    show(result, json, lambda result: _text(result, shown) + losses, _colours(result))
+    show(result, json, lambda result: _text(result, spec, _SCREEN_LINES - len(shown)), _colours(result))
     return ERRORS_FOUND if result.state == "down" else 0
 
 
+#: While hosts are off, the output is shortened to this number of lines, for a terminal of 24. One more line
+#: is for the progress on standard error, and one for the prompt.
+_SCREEN_LINES = 22
 #: Replication lag, in bytes, that is normal while clients write.
 _NORMAL_LAG_BYTES = 2**20
 #: Prefix of ``NodeStatus.link`` when the node's host is unreachable.
@@ -83,56 +84,112 @@ def _colours(result: Status) -> dict[str, str]:
     return colours | {tr(result.state): {"ok": GOOD, "down": BAD}.get(result.state, CAUTION)}
 
 
-def _text(result: Status, shown: Sequence[NodeStatus] = ()) -> str:
-    """Leaves out the nodes that were ``shown`` already, unless their role or state has changed since."""
+def _preview(name: str, nodes: Sequence[NodeStatus], pending: Sequence[str]) -> str:
+    title = trn(
+        "{name}: no answer yet from {hosts}. If it is off, start it.",
+        "{name}: no answer yet from {hosts}. If they are off, start them.",
+        len(pending),
+        name=name,
+        hosts=listed(pending),
+    )
+    primaries = listed((n.name for n in nodes if n.role == "primary"), 3)
+    found = (
+        tr("Primaries so far: {nodes}", nodes=primaries)
+        if primaries
+        else tr("No primary has answered so far.")
+    )
+    return wrapped(title) + "\n" + wrapped(found)
+
+
+def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
+    """While hosts are off, the least important parts take shorter forms until the text has at most ``room`` lines."""
+    losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.stores_writes))
     if all(n.link == "not started" for n in result.nodes):
         text = tr(
             "{name} is not running. To create or start it: {apply}", name=result.name, apply=Run("apply")
         )
-        return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
+        return (f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text) + losses
     versions = {n.version for n in result.nodes} - {None}
     engine = result.engine if len(versions) < 2 else result.engine.partition(" ")[0]
-    parts = [f"{result.name}: " + tr(result.state) + f" ({result.mode}, {engine})"]
-    reasons = [n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)]
-    if reasons:
-        parts.append(tr("Hosts that cannot be reached:\n") + bullets(map(recognized, dict.fromkeys(reasons))))
-    before = {(n.name, n.role, n.primary, _state_cell(n, shown, result.mode)) for n in shown}
-    if news := [
-        n
-        for n in result.nodes
-        if (n.name, n.role, n.primary, _state_cell(n, result.nodes, result.mode)) not in before
-    ]:
-        parts.append(_table(news, result.nodes, result.mode))
-    if result.proxies:
-        rows = [
-            [p.host, p.address, tr("leads to {primary}", primary=p.primary) if p.primary else p.state]
-            for p in result.proxies
-        ]
-        parts.append(table([[tr("proxy on"), tr("address"), tr("state")], *rows]))
-    if result.backup:
-        parts.append(_backup_line(result.backup))
-    if result.running_backups:
-        parts.append(tr("A backup is running:\n") + bullets(each.text for each in result.running_backups))
-    if result.problems:
-        parts.append(tr("Problems:\n") + _problems(result))
+    title = f"{result.name}: " + tr(result.state) + f" ({result.mode}, {engine})"
+    off = [n for n in result.nodes if n.link.startswith(_HOST_PREFIX)]
+    reachable = [n for n in result.nodes if n not in off]
+
+    # Each part is a list of its forms, the longest first.
+    problems = (
+        list(problem_forms(result.health.problems)) if result.health else [([bullets(result.problems)], [""])]
+    )
+    causes, effects = [cause for cause, _ in problems], [each for _, each in problems]
+    why = listed((recognized(n.link.removeprefix(_HOST_PREFIX)) for n in off), between="; ")
+    reasons = [why and wrapped("SSH: " + why, "", "  "), ""]
+    roles = listed((f"{n.name} " + tr(n.role) for n in reachable if n.role != "sentinel"), 3)
+    nodes = [_table(rows, result.nodes, result.mode) for rows in (result.nodes, reachable) if rows]
+    nodes.append(roles and wrapped(tr("On the other hosts: {nodes}", nodes=roles), "", "  "))
+    proxies = [_proxy_table(result), ""]
+    backup = [_backup_line(result.backup, spec)]
+    running = [_section(tr("A backup is running:\n"), [each.text for each in result.running_backups]), ""]
+    notes = [_section(tr("Suggestions:\n"), result.suggestions)]
     if result.suggestions:
-        parts.append(tr("Suggestions:\n") + bullets(result.suggestions))
+        notes.append(wrapped(tr("For suggestions: {status}", status=Run("status", "--json"))))
+    kept = [
+        translated(losses).lstrip("\n"),
+        losses and wrapped(tr("Possible loss of writes: {kept}", kept=Run("kept list"))),
+    ]
+    ending, gap = [_ending(result)], ["\n\n", "\n"]
+
+    def whole() -> str:
+        head = joined("\n", filter(None, [title, *(part[0] for pair in problems for part in pair)]))
+        rest = (part[0] for part in (reasons, nodes, proxies, backup, running, notes, ending, kept))
+        return joined(gap[0], filter(None, [head, *rest]))
+
+    for part in (
+        (kept, gap, running, proxies, nodes, *effects, reasons, notes, *reversed(causes)) if off else ()
+    ):
+        while len(part) > 1 and len(translated(whole()).splitlines()) > room:
+            del part[0]
+    return whole()
+
+
+def _section(title: str, lines: Sequence[str]) -> str:
+    return title + bullets(lines) if lines else ""
+
+
+def _proxy_table(result: Status) -> str:
+    rows = [
+        [p.host, p.address, tr("leads to {primary}", primary=p.primary) if p.primary else p.state]
+        for p in result.proxies
+    ]
+    return table([[tr("proxy on"), tr("address"), tr("state")], *rows]) if rows else ""
+
+
+def _ending(result: Status) -> str:
     if result.updates and result.state == "ok" and (lines := result.updates.lines(time.time())):
         lines += [tr("What to do: {command}", command=result.updates.next)] if result.updates.next else []
-        parts.append(tr("Updates:\n") + bullets(lines))
+        return tr("Updates:\n") + bullets(lines)
     if result.state in ("degraded", "down") and not result.problems:
-        parts.append(tr("For the cause and what to do: {check}", check=Run("check")))
-    elif result.problems and result.next:
-        parts.append(tr("Next: {command}", command=result.next))
-    return joined("\n\n", parts)
+        return tr("For the cause and what to do: {check}", check=Run("check"))
+    # A command with a cost stands only beside that cost, and after the less harmful steps.
+    problems = result.health.problems if result.health else ()
+    has_cost = any(way.cost and way.command == result.next for p in problems for way in p.advice)
+    return (
+        tr("Next: {command}", command=result.next) if result.problems and result.next and not has_cost else ""
+    )
 
 
-def _backup_line(backup: BackupTimes) -> str:
+def _backup_line(backup: BackupTimes | None, spec: Spec) -> str:
     def ago(second: int) -> str:
         return duration(max(0.0, time.time() - second))
 
+    if spec.adopted:
+        return tr("Backup: unknown")
+    if not (backup or spec.backup):
+        return tr("Backup: none; the deployment file has no `backup:`")
+    if not backup or not (backup.snapshot or (spec.backup and spec.backup.every)):
+        return tr("Backup: not scheduled")
+    if not backup.snapshot_known:
+        return tr("Backup: unknown, because not all hosts answer")
     if not backup.snapshot:
-        return tr("Backup: none is verified yet") if backup.is_known else tr("Backup: unknown")
+        return tr("Backup: none is verified yet")
     text = tr("Backup: verified, {age} old", age=ago(backup.snapshot))
     if backup.looked:
         text += tr("; seen in the store {age} ago", age=ago(backup.looked))
@@ -143,23 +200,7 @@ def _backup_line(backup: BackupTimes) -> str:
     return wrapped(text, "", "  ")
 
 
-def _problems(result: Status) -> str:
-    """Shows the effects under their cause, and without advice that only leads to the same cause."""
-    if result.health is None:
-        return bullets(result.problems)
-    lines = []
-    for problem in {problem.text: problem for problem in reversed(result.health.problems)}.values():
-        if problem.follows:
-            text = translated(problem.text).removesuffix(translated(for_the_fix())).rstrip(" .。")
-            lines.append(wrapped(text, "      - ", "        "))
-        else:
-            lines.append(bullets([problem.text]))
-    return "\n".join(reversed(lines))
-
-
-def _table(
-    rows: Sequence[NodeStatus], nodes: Sequence[NodeStatus], mode: str, pending: Sequence[str] = ()
-) -> str:
+def _table(rows: Sequence[NodeStatus], nodes: Sequence[NodeStatus], mode: str) -> str:
     columns = {
         tr("node"): [n.name for n in rows],
         tr("role"): [
@@ -172,7 +213,7 @@ def _table(
         ],
         tr("slots"): ["" if n.slots is None or n.role == "replica" else str(n.slots) for n in rows],
         tr("memory"): [_memory_cell(n) for n in rows],
-        tr("state"): [_state_cell(n, nodes, mode, pending) for n in rows],
+        tr("state"): [_state_cell(n, nodes, mode) for n in rows],
         tr("version"): [n.version or "" for n in rows],
     }
     if len({n.version for n in nodes} - {None}) < 2:  # the first line of the output already shows the version
@@ -189,7 +230,7 @@ def _memory_cell(node: NodeStatus) -> str:
     return tr("{used} of {limit}", used=used, limit=human(node.limit_bytes)) if node.limit_bytes else used
 
 
-def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str, pending: Sequence[str] = ()) -> str:
+def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str) -> str:
     primaries = sum(n.role == "primary" for n in nodes)
     if node.role == "primary" and primaries > 1 and mode != "cluster":
         return tr("PROBLEM: one of {primaries} primaries", primaries=primaries)
@@ -203,8 +244,6 @@ def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str, pendin
     # if the primary's host loses power, the replica still reports its link as up for a minute
     if any(n.name == node.primary and n.role == "unreachable" for n in nodes):
         return tr("its primary does not answer")
-    if node.primary and node.primary.partition(":")[0] in pending:
-        return tr("its primary has not answered yet")
     behind = node.lag_bytes or 0
     return (
         tr("{behind} behind", behind=human(behind))

@@ -46,7 +46,7 @@ def setting_fix(node: Node, name: str, value: str) -> str | None:
 
 
 def remedy_fix(remedy: Remedy) -> tuple[str, Command]:
-    return remedy.advice + ":", Command(remedy.command)
+    return remedy.advice.lead + ":", Command(remedy.command)
 
 
 def fit_to_deployment(checkup: Checkup, fix: Sequence[str]) -> tuple[str, ...]:

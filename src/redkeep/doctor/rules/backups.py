@@ -45,5 +45,5 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _look(checkup: Checkup, times: BackupTimes) -> tuple[str, str]:
-    advice, command = where_to_look(times, checkup.spec.name if checkup.spec else "NAME")
-    return advice + ":", command
+    advice = where_to_look(times, checkup.spec.name if checkup.spec else "NAME")
+    return advice.action + ":", advice.command

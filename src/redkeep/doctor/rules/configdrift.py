@@ -9,7 +9,7 @@ from datetime import datetime
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.downnodes import down_nodes
 from redkeep.doctor.rulehelpers.settingdifferences import SettingDifference, setting_differences
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import immutable_settings
@@ -116,7 +116,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             tr("migration"),
             migration.text,
-            (migration.choices,)
+            (joined("; ", (choice.text for choice in migration.choices)),)
             if migration.choices
             else (tr("this command continues the migration:"), Command(migration.next)),
             severity="info" if migration.healthy else None,

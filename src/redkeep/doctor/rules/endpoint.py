@@ -5,32 +5,33 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
+from redkeep.doctor.rules.health import advised_fix
 from redkeep.messages import tr
-from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup
-from redkeep.model.finding import Command
-from redkeep.model.health import PROXIES_CURRENT, PROXIES_WORK
+from redkeep.model.health import PROXY_KINDS
 
 
 @rule("endpoint-down", "error")
 def endpoint_down(checkup: Checkup) -> Iterator[FindingDraft]:
     for problem in checkup.health.problems if checkup.health else ():
-        if problem.name != PROXIES_WORK:
+        if problem.kind not in PROXY_KINDS or problem.kind == "proxy-outdated":
             continue
-        fix: Fix = Command(problem.command)
-        if problem.answer == "unknown":
+        fix: Fix = advised_fix(problem)
+        if problem.kind == "proxy-unchecked":
             fix = tr("make that host reachable by SSH, or take it out of `endpoint` in the deployment file")
-        elif problem.command == Run("check"):
+        elif problem.kind == "proxy-no-writes" and problem.cause and problem.cause.kind != "drift":
+            fix = tr("first end the cause: {fact}", fact=problem.cause.fact)
+        elif problem.kind in ("proxy-no-writes", "proxy-cut-off"):
             fix = tr(
                 "make sure that the nodes run, and that the security group lets that host reach all their ports"
             )
         yield FindingDraft(
-            "endpoint", problem.text, fix, severity="warning" if problem.answer == "unknown" else None
+            "endpoint", problem.fact, fix, severity="warning" if problem.answer == "unknown" else None
         )
 
 
 @rule("endpoint-outdated", "warning")
 def endpoint_outdated(checkup: Checkup) -> Iterator[FindingDraft]:
     for problem in checkup.health.problems if checkup.health else ():
-        if problem.name == PROXIES_CURRENT:
-            yield FindingDraft("endpoint", problem.text, Command(problem.command))
+        if problem.kind == "proxy-outdated":
+            yield FindingDraft("endpoint", problem.fact, advised_fix(problem))

@@ -10,24 +10,11 @@ from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding
 from redkeep.model.health import (
-    CLEAR_CLIENTS,
-    CLOCKS_ARE_RIGHT,
-    HOSTS_CONNECT,
-    NO_FULL_SYNC,
-    NO_HALF_RESTORE,
-    NO_OPEN_SLOTS,
-    PROXIES_CURRENT,
-    PROXIES_WORK,
-    REPLICAS_ARE_CURRENT,
-    REPLICAS_ARE_EQUAL,
-    SERVERS_SAVE,
-    STORE_IS_WHOLE,
-    TIMERS_HAVE_PROGRAMS,
-    WOULD_START,
+    PROXY_KINDS,
+    Condition,
+    Kind,
     Topic,
-    for_the_fix,
 )
-from redkeep.planning.health.behind import NO_OLD_ACCESS
 
 DEGRADED = "deployment-degraded"
 
@@ -56,24 +43,33 @@ _RULES: dict[Topic, set[str]] = {
     "backups": {"backup-overdue", "backup-unproven"},
 }
 #: The same for the conditions that have rules of their own.
-_RULES_BY_CONDITION = {
-    "memory and disks have room": {"memory-full", "disk-low"},
-    "the certificates are valid": {"certificate-expiring", DEGRADED},
-    "the firewall is loaded": {DEGRADED},
-    "removed hosts run no servers": {DEGRADED},
-    "the migration is in order": {DEGRADED},
-    "the deployment matches its file": {DEGRADED},
-    WOULD_START: {DEGRADED},
-    SERVERS_SAVE: {"persistence-failing"},
-    REPLICAS_ARE_CURRENT: {"replication-lag", *_NODE_RULES},
-    REPLICAS_ARE_EQUAL: {"replica-differs"},
-    NO_OPEN_SLOTS: {"slots-open"},
-    HOSTS_CONNECT: set(),
-    CLEAR_CLIENTS: set(),
-    CLOCKS_ARE_RIGHT: {"clock-skew"},
-    STORE_IS_WHOLE: set(),
-    TIMERS_HAVE_PROGRAMS: set(),
+_RULES_BY_KIND: dict[Kind, set[str]] = {
+    "memory-low": {"memory-full"},
+    "disk-low": {"disk-low"},
+    "disk-full": {"disk-low"},
+    "certificate-due": {"certificate-expiring", DEGRADED},
+    "certificate-expired": {"certificate-expiring", DEGRADED},
+    "filter-broken": {DEGRADED},
+    "removed-host-runs": {DEGRADED},
+    "migration-stuck": {DEGRADED},
+    "drift": {DEGRADED},
+    "drift-unknown": {DEGRADED},
+    "cannot-start": {DEGRADED},
+    "would-not-start": {DEGRADED},
+    "save-failed": {"persistence-failing"},
+    "replica-lags": {"replication-lag", *_NODE_RULES},
+    "replica-catching-up": {"replication-lag", *_NODE_RULES},
+    "replica-differs": {"replica-differs"},
+    "slots-open": {"slots-open"},
+    "network-cut": set(),
+    "clear-clients-lost": set(),
+    "clock-wrong": {"clock-skew"},
+    "backup-lost": set(),
+    "backup-store-unseen": set(),
+    "backup-program-missing": set(),
 }
+#: These are errors, like all problems with writes and failover.
+_SERIOUS: tuple[Kind, ...] = ("restore-unfinished", "old-access", "network-cut")
 _WHY: dict[Topic, str] = {
     "writes": tr("Applications cannot write."),
     "failover": tr("A failed primary might not be replaced."),
@@ -91,32 +87,41 @@ def unexplained(
     ``shown`` are those that the deployment file does not suppress. Only they can explain why writes fail.
     """
     for problem in checkup.health.problems if checkup.health else ():
-        if problem.name in (PROXIES_WORK, PROXIES_CURRENT):
+        if problem.kind in PROXY_KINDS:
             continue  # endpoint.py reports these
-        rules = _RULES_BY_CONDITION.get(problem.name, _RULES.get(problem.topic, set()))
-        serious = problem.topic in ("writes", "failover") or problem.name in (
-            NO_HALF_RESTORE,
-            NO_OLD_ACCESS,
-            HOSTS_CONNECT,
-        )
-        serious = serious and (problem.follows != NO_FULL_SYNC or problem.topic == "writes")
+        rules = _RULES_BY_KIND.get(problem.kind, _RULES.get(problem.topic, set()))
+        serious = problem.topic in ("writes", "failover") or problem.kind in _SERIOUS
+        if problem.cause and problem.cause.kind == "full-sync" and problem.topic != "writes":
+            serious = False
         enough = ("error",) if serious else ("error", "warning")
         explaining = shown if problem.topic == "writes" else findings
         if any(f.rule in rules and f.severity in enough for f in explaining):
             continue
-        evidence = problem.text.removesuffix(f". {for_the_fix()}")
-        fix: Fix = Command(problem.command)
-        if problem.by_hand and problem.command == Run("check"):
-            fix = tr("do what is written above, and check again")
-        elif problem.command == Run("check") and checkup.migration and checkup.migration.reshaped:
+        fix: Fix = advised_fix(problem)
+        if not fix and checkup.migration and checkup.migration.reshaped:
             fix = checkup.migration.line
-        elif problem.command == Run("check"):
+        elif not fix:
             fix = tr("this command repairs what differs from the deployment file:"), Run("apply")
         yield FindingDraft(
             tr_in("topic", problem.topic),
-            evidence,
+            problem.fact,
             fix,
             why=_WHY[problem.topic],
             severity="error" if serious else "warning",
-            code={NO_HALF_RESTORE: "NOPERM", HOSTS_CONNECT: "CUT"}.get(problem.name, ""),
+            code={"restore-unfinished": "NOPERM", "network-cut": "CUT"}.get(problem.kind, ""),
         )
+
+
+def advised_fix(problem: Condition) -> tuple[str, ...]:
+    """Returns the lines of a fix. Empty if the problem has no advice, except to run this check."""
+    lines = []
+    for advice in (each for each in problem.advice if not each.only_checks):
+        if advice.instruction:
+            lines.append(advice.instruction + ":" if advice.command else advice.instruction)
+        if command := advice.command:
+            lines.append(
+                command.conditional if problem.by_hand and isinstance(command, Run) else Command(command)
+            )
+        if advice.cost:
+            lines.append(tr("Cost: {cost}", cost=advice.cost))
+    return tuple(lines)

@@ -411,7 +411,8 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
     refusing = [
         node
         for node, view in checkup.primaries
-        if lacks_replicas(node) or any(w.refused for w in write_warnings(Observed({}, {node.name: view})))
+        if lacks_replicas(node)
+        or any(w.topic == "writes" for w in write_warnings(Observed({}, {node.name: view})))
     ]
     return tr("refused by {nodes}", nodes=listed(refusing)) if refusing else tr_in("writes", "working")
 

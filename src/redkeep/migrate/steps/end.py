@@ -17,10 +17,11 @@ from redkeep.migrate.steps.settings import reset_old_settings
 from redkeep.migrate.steps.undo import remove_undo
 from redkeep.model.advice import Run, for_each
 from redkeep.model.events import Note
+from redkeep.model.health import as_text
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.migration.texts import meaning
-from redkeep.planning.provision import has_lost_its_files, lost_files_text
+from redkeep.planning.provision import has_lost_its_files, lost_files_problem
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.migration.storing import forget_migration
 
@@ -175,7 +176,7 @@ def _warn_about_lost_files(sides: Sides) -> list[DesiredNode]:
     desired, observed = sides.state.desired, sides.state.observed
     nodes = [node for node, _ in desired.answering_servers(observed) if has_lost_its_files(node, observed)]
     for node in nodes:
-        sides.warn(lost_files_text(node))
+        sides.warn(as_text(*lost_files_problem(node)))
     return nodes
 
 

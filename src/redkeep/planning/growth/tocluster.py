@@ -21,6 +21,7 @@ from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
+from redkeep.model.health import Advice, as_text
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.cluster import cluster_views
@@ -192,10 +193,12 @@ def conversion_changes(desired: Desired, observed: Observed) -> Iterator[str]:
             )
 
 
-def one_shard_note(desired: Desired) -> str:
+def one_shard_problem(desired: Desired) -> tuple[str, tuple[Advice, ...]]:
     if desired.spec.mode != "cluster" or desired.spec.shards > 1:
-        return ""
-    return tr(
-        "a Cluster of one shard has no failover if the primary's host fails. Once all applications have a Cluster "
-        "client, write `shards: 3`"
-    )
+        return "", ()
+    advice = Advice(tr("Once all applications have a Cluster client, write `shards: 3`"))
+    return tr("a Cluster of one shard has no failover if the primary's host fails"), (advice,)
+
+
+def one_shard_note(desired: Desired) -> str:
+    return as_text(*one_shard_problem(desired))

@@ -8,7 +8,11 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.finding import Command, listed
-from redkeep.model.health import LAST_BACKUP_WORKED, STORE_IS_WHOLE, TIMERS_HAVE_PROGRAMS, Condition
+from redkeep.model.health import (
+    Advice,
+    Condition,
+    to_repair,
+)
 from redkeep.model.sizes import duration
 
 #: The timer starts the first backup within five minutes. Taking and verifying a large snapshot can need the rest.
@@ -24,97 +28,96 @@ _TAKE_ONE = tr("To take one, or to see why that fails")
 
 def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) -> Iterator[Condition]:
     """``interval`` is the number of seconds between snapshots, and ``name`` is the deployment's name."""
-    take_one = _TAKE_ONE, Run("backup now")
-    log = where_to_look(times, name)
+    log, readable = where_to_look(times, name), tr("the backup records can be read")
     if not (times.is_known or times.unreadable):
-        yield Condition("backups", tr("the backup records can be read"), "unknown")
+        yield Condition("backups", readable, "unknown", "backup-unknown")
         return
     yield from _evidence_conditions(times, now, log)
     unreadable = listed(times.unreadable)
-    yield Condition.unless(
-        unreadable
-        and tr(
-            "the backup records on {hosts} cannot be read. For the cause: {check}",
-            hosts=unreadable,
-            check=Run("check"),
-        ),
-        "backups",
-        tr("the backup records can be read"),
-        "unknown",
-    )
+    fact = unreadable and tr("the backup records on {hosts} cannot be read", hosts=unreadable)
+    advice = Advice(tr("For the cause"), Run("check"))
+    yield Condition.unless(fact, "backups", readable, "backup-unknown", advice, answer="unknown")
     other = listed(times.other_store)
     yield Condition.unless(
-        other
-        and tr(
-            "{hosts}: backups go to another store, or use another key. To correct that: {command}",
-            hosts=other,
-            command=Run("apply"),
-        ),
+        other and tr("{hosts}: backups go to another store, or use another key", hosts=other),
         "backups",
         tr("the hosts use the store of the deployment file"),
-        command=Run("apply"),
+        "backup-other-store",
+        Advice(tr("To correct that"), Run("apply")),
+    )
+    yield _schedule_condition(is_scheduled=not times.unscheduled)
+    yield last_backup_condition(times)
+    yield Condition.unless(
+        overdue_snapshot(times, interval, now),
+        "backups",
+        tr("no snapshot is overdue"),
+        "backup-overdue",
+        Advice(_TAKE_ONE, Run("backup now")),
+        answer="no" if times.snapshot_known else "unknown",
     )
     yield Condition.unless(
-        unscheduled() if times.unscheduled else "",
-        "backups",
-        tr("backups are scheduled"),
-        command=Run("explain", "backup-overdue"),
+        overdue_writes(times, now), "backups", tr("new writes are backed up"), "backup-overdue", log
     )
-    yield last_backup_condition(times)
-    for title, problem, (advice, command) in (
-        (tr("no snapshot is overdue"), overdue_snapshot(times, interval, now), take_one),
-        (tr("new writes are backed up"), overdue_writes(times, now), log),
-        (tr("the backed-up writes are verified"), unverified_writes(times, now), log),
-    ):
-        yield Condition.unless(
-            problem and problem + ". " + advice + ": " + command, "backups", title, command=command
-        )
+    yield Condition.unless(
+        unverified_writes(times, now),
+        "backups",
+        tr("the backed-up writes are verified"),
+        "backup-unverified",
+        log,
+    )
 
 
-def _evidence_conditions(times: BackupTimes, now: float, log: tuple[str, str]) -> Iterator[Condition]:
+def _evidence_conditions(times: BackupTimes, now: float, log: Advice) -> Iterator[Condition]:
     """Whether what the hosts have recorded is still true."""
+    name = tr("the timers have their programs")
     for host, program in times.missing_programs.items():
         is_ours = program.startswith("/")
-        text = tr("{host} takes no backups, because {program} is missing. {advice}").format(
-            host=host,
-            program=program,
-            advice=tr("To repair that: {command}", command=Run("apply"))
-            if is_ours
-            else tr("Install it there"),
+        fact = tr("{host} takes no backups, because {program} is missing", host=host, program=program)
+        advice = to_repair() if is_ours else Advice(tr("Install it there"))
+        yield Condition(
+            "backups",
+            name,
+            "no",
+            "backup-program-missing",
+            fact,
+            (advice,),
+            Run("apply"),
+            by_hand=not is_ours,
         )
-        yield Condition("backups", TIMERS_HAVE_PROGRAMS, "no", text, Run("apply"), by_hand=not is_ours)
+    name = tr("the store still has the backups")
     if times.lost:
-        text = tr(
-            "{age} ago, the store had lost a verified backup, and it might have lost older ones. Look for a lifecycle "
-            "rule or a cleanup that deletes them. To take a new one, and end this notice: {command}",
+        fact = tr(
+            "{age} ago, the store had lost a verified backup, and it might have lost older ones",
             age=duration(max(0, now - times.lost)),
-            command=Run("backup now"),
         )
-        yield Condition("backups", STORE_IS_WHOLE, "no", text, Run("backup now"))
+        search = Advice(tr("Look for a lifecycle rule or a cleanup that deletes them"))
+        advice = Advice(tr("To take a new one, and end this notice"), Run("backup now"))
+        yield Condition("backups", name, "no", "backup-lost", fact, (search, advice), advice.command)
     elif times.looked and now - times.looked > _MAX_LOOK_AGE_S and not (times.unscheduled or times.problem):
-        text = tr("no host has seen the store for {age}", age=duration(now - times.looked))
-        yield Condition("backups", STORE_IS_WHOLE, "unknown", text + ". " + log[0] + ": " + log[1], log[1])
+        fact = tr("no host has seen the store for {age}", age=duration(now - times.looked))
+        yield Condition("backups", name, "unknown", "backup-store-unseen", fact, (log,))
 
 
-def where_to_look(times: BackupTimes, name: str) -> tuple[str, str]:
-    """Returns the advice and the command for scheduled runs that failed or did not happen."""
+def where_to_look(times: BackupTimes, name: str) -> Advice:
+    """Returns the advice for scheduled runs that failed or did not happen."""
     if times.node_ahead:
         return _restart(times.node_ahead)
     if times.journal:
-        return tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'")
-    return tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue")
+        return Advice(tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'"))
+    return Advice(tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue"))
 
 
-def _restart(node_ahead: str) -> tuple[str, Run]:
+def _restart(node_ahead: str) -> Advice:
     """A server's timestamps never decrease while it runs, so no new backup helps."""
-    return tr("Restart it once; backups then recover within a few minutes"), Run("restart", node_ahead)
+    return Advice(
+        tr("Restart it once; backups then recover within a few minutes"), Run("restart", node_ahead)
+    )
 
 
 def last_backup_condition(times: BackupTimes) -> Condition:
-    problem = tr("the last backup failed on {problem}", problem=times.problem)
-    advice, command = _restart(times.node_ahead) if times.node_ahead else (_TAKE_ONE, Run("backup now"))
-    text = times.problem and problem + ". " + advice + ": " + command
-    return Condition.unless(text, "backups", LAST_BACKUP_WORKED, command=command)
+    fact = times.problem and tr("the last backup failed on {problem}", problem=times.problem)
+    advice = _restart(times.node_ahead) if times.node_ahead else Advice(_TAKE_ONE, Run("backup now"))
+    return Condition.unless(fact, "backups", tr("the last backup succeeded"), "backup-failed", advice)
 
 
 def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
@@ -130,6 +133,8 @@ def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
         )
     if times.scheduled_since is not None and now - times.scheduled_since < min(2 * interval, _FIRST_BACKUP_S):
         return ""
+    if not times.snapshot_known:
+        return tr("no host that answers has a record of a verified backup; {required}", required=required)
     return tr("no backup is verified yet; {required}", required=required)
 
 
@@ -149,9 +154,13 @@ def unverified_writes(times: BackupTimes, now: float) -> str:
     )
 
 
-def unscheduled() -> str:
-    return tr(
-        "nothing takes the backups of backup.every, because systemd is not in use. Remove that key, or use cron. "
-        "To see how: {command}",
-        command=Run("explain", "backup-overdue"),
+def _schedule_condition(*, is_scheduled: bool) -> Condition:
+    fact = (
+        "" if is_scheduled else tr("nothing takes the backups of backup.every, because systemd is not in use")
     )
+    advice = Advice(tr("Remove that key, or use cron. To see how"), Run("explain", "backup-overdue"))
+    return Condition.unless(fact, "backups", tr("backups are scheduled"), "backup-not-running", advice)
+
+
+def unscheduled() -> str:
+    return _schedule_condition(is_scheduled=False).text

@@ -8,35 +8,32 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import ANY_KEY, Missed
 from redkeep.model.finding import listed
-from redkeep.model.health import NODES_ANSWER, Condition
+from redkeep.model.health import Advice, Condition, Kind
 from redkeep.model.topology import Observed
-
-NO_HOST_BEHIND, NO_OLD_ACCESS = tr("no host is behind"), tr("no host has old rules of access")
 
 
 def behind_conditions(behind: Mapping[str, Missed], observed: Observed) -> Iterator[Condition]:
-    apply = Run("apply")
+    kind: Kind
     for host in sorted(behind.keys() & observed.hosts.keys()):
-        missed, name = behind[host], NO_HOST_BEHIND
+        missed, name = behind[host], tr("no host is behind")
         lacks = [tr("the restore of {backup}", backup=missed.restore)] if missed.restore else []
         if ANY_KEY in missed.keys:
             lacks.append(tr("the last edit of the file"))
         elif missed.keys:
             lacks.append(tr("the edit of {keys}", keys=listed(missed.keys)))
         if host not in observed.facts:
-            text = tr("{host} is behind: it has missed {changes}. When it is back: {apply}")
+            kind, action = "host-behind", tr("When it is back")
+            fact = tr("{host} is behind: it has missed {changes}")
         elif missed.changes_access:
-            name = NO_OLD_ACCESS
-            text = tr(
-                "{host} is back, and still allows any access that was withdrawn: it has missed {changes}. "
-                "Run at once: {apply}"
+            kind, action, name = "old-access", tr("Run at once"), tr("no host has old rules of access")
+            fact = tr(
+                "{host} is back, and still allows any access that was withdrawn: it has missed {changes}"
             )
         else:
-            text = tr("{host} is back, but behind: it has missed {changes}. To bring it up to date: {apply}")
-        text = text.format(host=host, changes=listed(lacks), apply=apply)
-        yield Condition(
-            "deployment", name, "no", text, apply, follows=None if host in observed.facts else NODES_ANSWER
-        )
+            kind, action = "host-outdated", tr("To bring it up to date")
+            fact = tr("{host} is back, but behind: it has missed {changes}")
+        fact = fact.format(host=host, changes=listed(lacks))
+        yield Condition("deployment", name, "no", kind, fact, (Advice(action, Run("apply")),))
 
 
 def return_warning(host: str, missed: Missed) -> str:

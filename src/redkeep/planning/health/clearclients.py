@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
-from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import CLEAR_CLIENTS, Condition
+from redkeep.model.health import Condition, to_repair
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.switchover import is_primary
@@ -27,12 +26,14 @@ def clear_client_conditions(desired: Desired, observed: Observed) -> Iterator[Co
     ]
     silent = [name for name, view in views.items() if not isinstance(view, NodeView)]
     if wrong or silent:
-        text = tr(
-            "clients in clear text do not get the primary {primary} from {sentinels}. To repair that: {apply}",
+        fact = tr(
+            "clients in clear text do not get the primary {primary} from {sentinels}",
             primary=primaries[0].name,
             sentinels=listed([*wrong, *silent]),
-            apply=Run("apply"),
         )
         # A client asks the next Sentinel only if one does not answer.
         cannot_write = wrong or len(silent) == len(views)
-        yield Condition("writes" if cannot_write else "nodes", CLEAR_CLIENTS, "no", text, Run("apply"))
+        name = tr("clients in clear text find the primary")
+        yield Condition(
+            "writes" if cannot_write else "nodes", name, "no", "clear-clients-lost", fact, (to_repair(),)
+        )

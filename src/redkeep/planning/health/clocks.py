@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
-from redkeep.model.health import CLOCKS_ARE_RIGHT, Condition
+from redkeep.model.advice import Run
+from redkeep.model.finding import Command, listed
+from redkeep.model.health import Advice, Condition
 from redkeep.model.sizes import duration
 from redkeep.model.topology import HostFacts, Observed
 
@@ -30,11 +31,20 @@ def clock_conditions(observed: Observed) -> Iterator[Condition]:
         )
         for name, seconds in wrong.items()
     )
-    text = tr(
-        "clocks differ from that of this computer ({differences}), so backups can get wrong times. Where the clock is "
-        "wrong, run: timedatectl set-ntp true",
+    fact = tr(
+        "clocks differ from that of this computer ({differences}), so backups can get wrong times",
         differences=listed(differences, 3),
     )
     # If no host agrees with this computer, its own clock might be the wrong one.
     is_certain = len(wrong) < len(observed.facts)
-    yield Condition("backups", CLOCKS_ARE_RIGHT, "no" if is_certain else "unknown", text, by_hand=True)
+    advice = Advice(tr("Where the clock is wrong, run"), Command("timedatectl set-ntp true"))
+    yield Condition(
+        "backups",
+        tr("the clocks are right"),
+        "no" if is_certain else "unknown",
+        "clock-wrong",
+        fact,
+        (advice,),
+        Run("check"),
+        by_hand=True,
+    )

@@ -8,7 +8,10 @@ from dataclasses import replace
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import HOSTS_CONNECT, MATCHES_FILE, ONE_PRIMARY, Condition
+from redkeep.model.health import (
+    Advice,
+    Condition,
+)
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.probes import Probe
@@ -40,36 +43,50 @@ def with_cut(
     def as_effect(condition: Condition) -> Condition:
         if condition.answer == "yes" or condition.stops:
             return condition
-        if condition.name == ONE_PRIMARY and (text := _second_primary(desired, observed)):
-            condition = replace(condition, text=text)
-        if condition.topic == "writes" or condition.name == ONE_PRIMARY:
-            return replace(condition, follows=HOSTS_CONNECT, command=Run("check"))
-        is_effect = condition.topic in ("failover", "nodes") or condition.name == MATCHES_FILE
-        return replace(condition, text="") if is_effect else condition
+        if condition.kind == "two-primaries":
+            return _with_second_primary(condition, desired, observed)
+        if condition.topic == "writes":
+            return replace(condition, command=Run("check"))
+        is_effect = condition.topic in ("failover", "nodes") or condition.kind in ("drift", "drift-unknown")
+        return replace(condition, fact="") if is_effect else condition
 
-    text = tr(
-        "the network is cut between {one} and {other}: these hosts run, but cannot connect to each other. Check the "
-        "security groups and the link between the clouds. The nodes then reconnect by themselves",
+    advice = Advice(
+        tr(
+            "Check the security groups and the link between the clouds. The nodes then reconnect by themselves"
+        )
+    )
+    fact = tr(
+        "the network is cut between {one} and {other}: these hosts run, but cannot connect to each other",
         one=joined("; ", map(named, parts[:-1])),
         other=named(parts[-1]),
     )
     cut_off = frozenset(node.name for hosts in parts[:-1] for host in hosts for node in desired.on(host))
     return [
-        Condition("nodes", HOSTS_CONNECT, "no", text, by_hand=True, stops=cut_off),
+        Condition(
+            "nodes",
+            tr("the hosts reach each other"),
+            "no",
+            "network-cut",
+            fact,
+            (advice,),
+            by_hand=True,
+            stops=cut_off,
+        ),
         *map(as_effect, conditions),
     ]
 
 
-def _second_primary(desired: Desired, observed: Observed) -> str:
+def _with_second_primary(condition: Condition, desired: Desired, observed: Observed) -> Condition:
     entries = desired.sentinel_entries(observed.nodes).values()
     new = desired.at(max(entries, key=lambda entry: entry.config_epoch).address) if entries else None
     old = next((node for node in desired.servers if node != new and is_primary(observed, node)), None)
     if not (old and new and is_primary(observed, new)):
-        return ""
-    return tr(
+        return condition
+    fact = tr(
         "{old} still accepts writes, but the Sentinels have promoted {new}. When the link is back, those writes are "
-        "only in a kept copy. To make it refuse writes now: {fence}",
+        "only in a kept copy",
         old=old.name,
         new=new.name,
-        fence=Run("cli", old.name, "REPLICAOF", NOWHERE.host, str(NOWHERE.port)).conditional,
     )
+    fence = Run("cli", old.name, "REPLICAOF", NOWHERE.host, str(NOWHERE.port)).conditional
+    return replace(condition, fact=fact, advice=(Advice(tr("To make it refuse writes now"), fence),))

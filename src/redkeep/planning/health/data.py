@@ -9,12 +9,7 @@ from redkeep.model.advice import Run
 from redkeep.model.checkup import number
 from redkeep.model.finding import listed
 from redkeep.model.health import (
-    NO_FOREIGN_NODE,
-    NO_FOREIGN_REPLICA,
-    NO_OPEN_SLOTS,
-    REPLICAS_ARE_CURRENT,
-    REPLICAS_ARE_EQUAL,
-    SERVERS_SAVE,
+    Advice,
     Condition,
     for_the_fix,
 )
@@ -34,15 +29,22 @@ def data_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
         for node, view in servers
         if failed_saves(view)
         # A primary that refuses writes for this reason is reported already.
-        and not (view.role == "primary" and any(w.refused for w in server_warnings(node.name, view)))
+        and not (
+            view.role == "primary" and any(w.topic == "writes" for w in server_warnings(node.name, view))
+        )
     )
     if failing:
-        text = tr(
-            "{nodes}: the last save to the disk has failed. {advice}",
-            nodes=listed(sorted(failing)),
-            advice=for_the_fix(),
+        fact = tr("{nodes}: the last save to the disk has failed", nodes=listed(sorted(failing)))
+        # Such a server answers Sentinels with errors.
+        yield Condition(
+            "nodes",
+            tr("every server saves its data"),
+            "no",
+            "save-failed",
+            fact,
+            (for_the_fix(),),
+            stops=failing,
         )
-        yield Condition("nodes", SERVERS_SAVE, "no", text, stops=failing)  # it answers Sentinels with errors
     lagging = listed(
         replica.name
         for _, view in servers
@@ -53,44 +55,34 @@ def data_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
         and replica.name in observed.views
     )
     if lagging:
-        text = tr(
-            "{nodes}: the replica no longer confirms its primary's writes. {advice}",
-            nodes=lagging,
-            advice=for_the_fix(),
-        )
-        yield Condition("nodes", REPLICAS_ARE_CURRENT, "no", text)
+        fact = tr("{nodes}: the replica no longer confirms its primary's writes", nodes=lagging)
+        yield Condition("nodes", tr("no replica lags"), "no", "replica-lags", fact, (for_the_fix(),))
 
 
 def at_rest_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
     """These fail on purpose while a command moves or replaces keys."""
     if count := len(open_slots(observed)):
-        text = trn(
-            "{count} hash slot is in the middle of a move, so commands with several of its keys can fail. If no "
-            "other program is moving it: {reshard}",
-            "{count} hash slots are in the middle of a move, so commands with several of their keys can fail. If no "
-            "other program is moving them: {reshard}",
+        fact = trn(
+            "{count} hash slot is in the middle of a move, so commands with several of its keys can fail",
+            "{count} hash slots are in the middle of a move, so commands with several of their keys can fail",
             count,
-            reshard=Run("reshard"),
         )
-        yield Condition("nodes", NO_OPEN_SLOTS, "no", text, Run("reshard"))
+        action = trn("If no other program is moving it", "If no other program is moving them", count)
+        advice = Advice(action, Run("reshard"))
+        yield Condition("nodes", tr("no hash slot is half moved"), "no", "slots-open", fact, (advice,))
     members = {view.cluster.my_id for view in observed.views.values() if view.cluster}
     lines = (line for view in observed.views.values() if view.cluster for line in view.cluster.nodes)
     foreign = listed(line.address for line in lines if line.id not in members and line.link_up)
     if foreign and all(node.name in observed.views for node in desired.all_servers):
-        text = tr(
-            "{nodes}: in the Cluster, but not in the deployment file. {advice}",
-            nodes=foreign,
-            advice=for_the_fix(),
+        fact = tr("{nodes}: in the Cluster, but not in the deployment file", nodes=foreign)
+        yield Condition(
+            "nodes", tr("the Cluster has no foreign node"), "no", "foreign-node", fact, (for_the_fix(),)
         )
-        yield Condition("nodes", NO_FOREIGN_NODE, "no", text)
     for name, difference in differing_replicas(desired, observed).items():
-        text = tr(
-            "{node}: {difference}. To copy the keys again: {apply}",
-            node=name,
-            difference=difference,
-            apply=Run("apply"),
+        fact, advice = f"{name}: " + difference, Advice(tr("To copy the keys again"), Run("apply"))
+        yield Condition(
+            "nodes", tr("every replica has its primary's keys"), "no", "replica-differs", fact, (advice,)
         )
-        yield Condition("nodes", REPLICAS_ARE_EQUAL, "no", text, Run("apply"))
 
 
 def foreign_replica_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
@@ -106,9 +98,13 @@ def foreign_replica_conditions(desired: Desired, observed: Observed) -> Iterator
         )
     )
     if foreign and all(node.name in observed.views for node in desired.all_servers):
-        text = tr(
-            "{nodes}: a replica that is not in the deployment file, and that the Sentinels can promote. If it is the "
-            "former machine of a host, switch that machine off. If it is to stay, give it replica-priority 0",
+        fact = tr(
+            "{nodes}: a replica that is not in the deployment file, and that the Sentinels can promote",
             nodes=foreign,
         )
-        yield Condition("failover", NO_FOREIGN_REPLICA, "no", text, by_hand=True)
+        advice = (
+            Advice(tr("If it is the former machine of a host, switch that machine off")),
+            Advice(tr("If it is to stay, give it replica-priority 0")),
+        )
+        name = tr("the Sentinels can promote only members")
+        yield Condition("failover", name, "no", "foreign-replica", fact, advice, by_hand=True)

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import Command, listed
-from redkeep.model.health import Condition
+from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
-from redkeep.planning.datadisk import missing_disk, missing_disk_text
+from redkeep.planning.datadisk import missing_disk, missing_disk_problem
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfirewall import ban_findings, describe, firewall_changes
-from redkeep.planning.provision import firewall_problem, has_lost_its_files, lost_files_text, stopped_timers
+from redkeep.planning.provision import (
+    firewall_problem,
+    has_lost_its_files,
+    lost_files_problem,
+    stopped_timers,
+)
 
 _HAS_FOLDER = tr("every node has its data folder")
 
@@ -22,34 +27,38 @@ def host_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
         host = desired.hosts[name]
         if host.layout.firewall in facts.digests:
             problem = firewall_problem(host, facts)
-            text = problem and tr(
-                "{name}: {problem}. To repair that: {command}",
-                name=name,
-                problem=problem,
-                command=Run("apply"),
+            fact = problem and f"{name}: " + problem
+            yield Condition.unless(
+                fact, "deployment", tr("the firewall is loaded"), "filter-broken", to_repair()
             )
-            yield Condition.unless(text, "deployment", tr("the firewall is loaded"), command=Run("apply"))
         if host.layout.keep_timed_out in facts.existing_paths:
             log = Command(f"journalctl -u redkeep-{host.layout.name}-keep")
-            text = tr(
-                "{name}: the timer for kept copies hit its time limit, so a full sync might keep no copy. "
-                "To see why, on that host: {command}",
+            fact = tr(
+                "{name}: the timer for kept copies hit its time limit, so a full sync might keep no copy",
                 name=name,
-                command=log,
             )
-            yield Condition("deployment", tr("the timer for kept copies works"), "no", text, log)
+            advice = Advice(tr("To see why, on that host"), log)
+            yield Condition(
+                "deployment", tr("the timer for kept copies works"), "no", "keep-timed-out", fact, (advice,)
+            )
         for node in desired.on(name):
             if node.name not in observed.views or node.name in observed.adopted:
                 continue
+            stops = frozenset([node.name])
             if disk := missing_disk(node, observed):
-                text = f"{node.name}: " + missing_disk_text(node, disk)
+                fact, advice = missing_disk_problem(node, disk)
                 yield Condition(
-                    "deployment", _HAS_FOLDER, "no", text, Run("apply"), stops=frozenset([node.name])
+                    "deployment",
+                    _HAS_FOLDER,
+                    "no",
+                    "data-missing",
+                    f"{node.name}: " + fact,
+                    (advice,),
+                    stops=stops,
                 )
             elif has_lost_its_files(node, observed):
-                text = lost_files_text(node)
                 yield Condition(
-                    "deployment", _HAS_FOLDER, "no", text, Run("apply"), stops=frozenset([node.name])
+                    "deployment", _HAS_FOLDER, "no", "data-missing", *lost_files_problem(node), stops=stops
                 )
 
 
@@ -59,28 +68,31 @@ def open_port_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
     for name, facts in observed.facts.items():
         for changes in firewall_changes(desired, observed, name) if facts.started_folders else ():
             if changes.to_open:
-                text = tr(
-                    "{name}: {kind} blocks port {rules}, now or after a reboot. To open it: {command}",
+                fact = tr(
+                    "{name}: {kind} blocks port {rules}, now or after a reboot",
                     name=name,
                     kind=changes.kind,
                     rules=describe(changes.to_open),
-                    command=Run("apply"),
                 )
-                yield Condition("deployment", title, "no", text, Run("apply"))
+                advice = Advice(tr("To open it"), Run("apply"))
+                yield Condition("deployment", title, "no", "port-blocked", fact, (advice,))
         if any(firewall.kind == "firewalld" and not firewall.zones for firewall in facts.firewalls):
-            text = tr(
-                "{name}: the rules of firewalld cannot be read. Try there: firewall-cmd --list-all-zones",
-                name=name,
-            )
-            yield Condition("deployment", title, "unknown", text)
+            fact = tr("{name}: the rules of firewalld cannot be read", name=name)
+            advice = Advice(tr("Try there"), Command("firewall-cmd --list-all-zones"))
+            yield Condition("deployment", title, "unknown", "port-blocked", fact, (advice,), Run("check"))
     for ban in ban_findings(desired, observed):
+        advice = Advice(tr("delete that rule on {host}, then run", host=ban.subject), Run("apply"))
         yield Condition(
-            "deployment", title, "no", f"{ban.subject}: " + ban.evidence + ": " + ban.fix, Run("apply")
+            "deployment", title, "no", "port-blocked", f"{ban.subject}: " + ban.evidence, (advice,)
         )
 
 
 def backup_setup_problem(desired: Desired, observed: Observed) -> str:
-    """For a deployment with scheduled backups: names the hosts that would not take one. Empty if there are none."""
+    return backup_setup_condition(desired, observed).text
+
+
+def backup_setup_condition(desired: Desired, observed: Observed) -> Condition:
+    """For a deployment with scheduled backups: whether every host would take one."""
     idle = []
     for name in dict.fromkeys(node.host for node in desired.servers):
         host, facts = desired.hosts[name], observed.facts.get(name)
@@ -94,14 +106,8 @@ def backup_setup_problem(desired: Desired, observed: Observed) -> str:
             idle.append(name)
     backup = desired.spec.backup
     shared = backup and backup.to.startswith("/") and len(desired.hosts) > 1
-    cause = tr(" All hosts must share the directory {folder}.", folder=backup.to) if backup and shared else ""
-    return (
-        tr(
-            "scheduled backups do not run on {hosts}.{cause} To start them: {command}",
-            hosts=listed(idle),
-            cause=cause,
-            command=Run("apply"),
-        )
-        if idle
-        else ""
-    )
+    fact = tr("scheduled backups do not run on {hosts}", hosts=listed(idle)) if idle else ""
+    if fact and backup and shared:
+        fact = joined(". ", [fact, tr("All hosts must share the directory {folder}", folder=backup.to)])
+    advice = Advice(tr("To start them"), Run("apply"))
+    return Condition.unless(fact, "backups", tr("the hosts take backups"), "backup-not-running", advice)

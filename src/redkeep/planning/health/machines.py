@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import listed
-from redkeep.model.health import MACHINES_ARE_MEMBERS, Condition
+from redkeep.model.health import (
+    Advice,
+    Condition,
+    Kind,
+)
 from redkeep.planning.derive import State
+from redkeep.planning.health.nodes import COST_OF_LOST
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.identity import identities
 from redkeep.planning.readdress import readdressed_hosts
@@ -18,27 +22,26 @@ from redkeep.planning.readdress import readdressed_hosts
 def machine_conditions(state: State, unconfirmed: Collection[str]) -> Iterator[Condition]:
     """``unconfirmed`` are the hosts that were not contacted, because the file might be an older copy."""
     desired, observed, command = state.desired, state.observed, Run("apply")
+    cost = ""
 
-    def failing(text: str, run: Run, hosts: Collection[str]) -> Condition:
+    def failing(kind: Kind, fact: str, advice: Advice, hosts: Collection[str]) -> Condition:
         nodes = frozenset(node.name for node in desired.all_nodes if node.host in hosts)
-        return Condition("nodes", MACHINES_ARE_MEMBERS, "no", text, run, stops=nodes)
+        name = tr("every host is the machine that was set up")
+        return Condition(
+            "nodes", name, "no", kind, fact, (advice,), by_hand=kind == "port-taken", stops=nodes
+        )
 
     in_file = [host.name for host in desired.spec.hosts]
     lost = sorted({n.host for n in desired.leaving} - observed.facts.keys() - {*in_file, *unconfirmed})
     if lost and not ((replaced := replacement(desired, observed)) and replaced.answer == "no"):
         command = Run("apply", *for_each("--lost", lost))
-        text = tr(
-            "{hosts}: no answer, and no longer in the deployment file. To go on: {apply}",
-            hosts=listed(lost),
-            apply=command,
-        )
-        yield failing(text, command, lost)
+        fact = tr("{hosts}: no answer, and no longer in the deployment file", hosts=listed(lost))
+        cost = COST_OF_LOST
+        yield failing("host-removed", fact, Advice(tr("To go on"), command, cost), lost)
     moved = readdressed_hosts(desired, observed)
     if moved:
-        text = tr(
-            "{hosts}: the nodes still have the old address: {apply}", hosts=listed(moved), apply=command
-        )
-        yield failing(text, command, moved)
+        fact = tr("{hosts}: the nodes still have the old address", hosts=listed(moved))
+        yield failing("address-changed", fact, Advice("", command, cost), moved)
     members = {host for record in identities(observed.hosts).values() for host in record.hosts}
     blank = [
         name
@@ -46,11 +49,6 @@ def machine_conditions(state: State, unconfirmed: Collection[str]) -> Iterator[C
         if name in members and desired.on(name) and not (facts.identity or facts.started_folders)
     ]
     if blank:
-        text = tr(
-            "{hosts}: the deployment's files are missing, as on a new system: {apply}",
-            hosts=listed(blank),
-            apply=command,
-        )
         taken = listed(
             f"{node.host}:{node.port}"
             for node in desired.nodes
@@ -58,14 +56,17 @@ def machine_conditions(state: State, unconfirmed: Collection[str]) -> Iterator[C
             and any(each.port == node.port for each in observed.facts[node.host].listeners)
         )
         if taken:
-            text = tr(
-                "{hosts}: the deployment's files are missing, and another program listens at {taken}. Stop and "
-                "disable it, then: {apply}",
+            fact = tr(
+                "{hosts}: the deployment's files are missing, and another program listens at {taken}",
                 hosts=listed(blank),
                 taken=taken,
-                apply=command.conditional,
             )
-        yield replace(failing(text, command.conditional if taken else command, blank), by_hand=bool(taken))
+            yield failing(
+                "port-taken", fact, Advice(tr("Stop and disable it, then"), command.conditional, cost), blank
+            )
+        else:
+            fact = tr("{hosts}: the deployment's files are missing, as on a new system", hosts=listed(blank))
+            yield failing("host-empty", fact, Advice("", command, cost), blank)
     waiting = [
         node.host
         for node in desired.nodes
@@ -75,10 +76,10 @@ def machine_conditions(state: State, unconfirmed: Collection[str]) -> Iterator[C
         and node.paths.name in facts.awaiting_address
     ]
     if waiting:
-        text = tr(
+        fact = tr(
             "{hosts}: the nodes do not start, because the address in the deployment file does not lead to that "
-            "machine. Attach that address again, or write the present one into the file, then: {apply}",
-            hosts=listed(dict.fromkeys(waiting)),
-            apply=command.conditional,
+            "machine",
+            hosts=listed(waiting),
         )
-        yield failing(text, command.conditional, waiting)
+        action = tr("Attach that address again, or write the present one into the file, then")
+        yield failing("address-wrong", fact, Advice(action, command.conditional, cost), waiting)

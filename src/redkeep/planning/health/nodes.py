@@ -8,21 +8,23 @@ from dataclasses import replace
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import NODES_ANSWER, ONE_PRIMARY, Answer, Condition, for_the_fix
+from redkeep.model.health import Advice, Answer, Condition, Kind, for_the_fix, to_repair
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import Transfer
 from redkeep.planning.clientlimit import describe_top_client
-from redkeep.planning.datadisk import missing_disk, missing_disk_text
+from redkeep.planning.datadisk import missing_disk, missing_disk_problem
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.growth.tocluster import one_shard_note
+from redkeep.planning.growth.tocluster import one_shard_problem
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.health.replicas import full_syncs, sync_conditions
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.provision import has_other_credentials, is_started
 from redkeep.planning.switchover import is_primary, replicas_of
 
+COST_OF_LOST = tr("writes that no other host and no backup has are lost")
+_NODES_ANSWER = tr("every node answers")
 _NO_FAILOVER = "cluster-replica-no-failover"
 
 
@@ -33,7 +35,7 @@ def link_conditions(
     syncs = full_syncs(desired, observed) if syncs is None else syncs
     for condition in answering_conditions(desired, observed):
         yield (
-            replace(condition, text="") if condition.stops and condition.stops <= syncs.keys() else condition
+            replace(condition, fact="") if condition.stops and condition.stops <= syncs.keys() else condition
         )
     yield from sync_conditions(syncs)
     views = {n.name: view for n in desired.nodes if (view := observed.views.get(n.name))}
@@ -41,9 +43,11 @@ def link_conditions(
     if syncs and not unlinked:
         return
     yield Condition.unless(
-        unlinked and tr("no replication link: {nodes}. {advice}", nodes=unlinked, advice=for_the_fix()),
+        unlinked and tr("no replication link: {nodes}", nodes=unlinked),
         "nodes",
         tr("every replica is linked"),
+        "replica-unlinked",
+        for_the_fix(),
     )
 
 
@@ -56,15 +60,20 @@ def node_conditions(
         yield from _cluster_conditions({n.name: views[n.name] for n in desired.servers if n.name in views})
         return
     primaries = [n for n, v in views.items() if v.role == "primary"]
-    problem = "" if primaries else tr("no primary answers. {advice}", advice=for_the_fix())
+    name = tr("there is one primary")
     if len(primaries) > 1:
-        problem = tr(
+        fact = tr(
             "{primaries} are all primaries, but only one should be. The others lose their writes when they "
-            "become replicas again. For the fix: {check}",
+            "become replicas again",
             primaries=listed(primaries),
-            check=Run("check"),
         )
-    yield Condition.unless(problem, "nodes", ONE_PRIMARY)
+        yield Condition(
+            "nodes", name, "no", "two-primaries", fact, (Advice(tr("For the fix"), Run("check")),)
+        )
+    else:
+        yield Condition.unless(
+            "" if primaries else tr("no primary answers"), "nodes", name, "no-writes", for_the_fix()
+        )
 
 
 def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
@@ -77,64 +86,64 @@ def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
     ]
     reasons = by_key((_why_silent(node, view, desired, observed), node.name) for node, view in silent)
     for reason, nodes in reasons.items():
-        yield replace(reason, text=listed(nodes) + reason.text, stops=frozenset(nodes))
+        yield replace(reason, fact=listed(nodes) + reason.fact, stops=frozenset(nodes))
     if not reasons:
-        yield Condition("nodes", NODES_ANSWER, "yes")
+        yield Condition("nodes", _NODES_ANSWER, "yes", "node-down")
 
 
 def _why_silent(node: DesiredNode, view: Unreachable, desired: Desired, observed: Observed) -> Condition:
-    """The text of the result follows the names of the nodes."""
+    """The fact of the result follows the names of the nodes."""
 
-    def because(text: str, command: str) -> Condition:
-        return Condition("nodes", NODES_ANSWER, "no", text, command)
+    def because(fact: str, *advice: Advice) -> Condition:
+        command = advice[-1].command
+        return Condition(
+            "nodes", _NODES_ANSWER, "no", "node-down", fact, advice, command, by_hand=not command
+        )
 
     if isinstance(host := observed.hosts.get(node.host), Unreachable):
-        text = tr(": the host cannot be reached. {advice}", advice=_for_absent_host(host, desired, observed))
-        return Condition("nodes", NODES_ANSWER, "unknown", text, by_hand=True)
-    apply = Run("apply")
+        fact, ways = ": " + tr("the host cannot be reached"), _for_absent_host(host, desired, observed)
+        return Condition("nodes", _NODES_ANSWER, "unknown", "host-down", fact, ways, by_hand=True)
     if disk := missing_disk(node, observed):
-        return because(": " + missing_disk_text(node, disk), apply)
+        fact, advice = missing_disk_problem(node, disk)
+        return because(": " + fact, advice)
     if view.client_counts:
-        text = tr(" accepts no new client: {top}; {apply} closes these connections")
-        return because(text.format(top=describe_top_client(view), apply=apply), apply)
+        fact = tr(" accepts no new client: {top}", top=describe_top_client(view))
+        return because(fact, Advice(tr("To close these connections"), Run("apply")))
     if has_other_credentials(view):
-        text = tr(
-            ": it has other passwords or another CA ({reason}), as after a rollback of its disk. Old passwords might "
-            "still work there. To repair that: {apply}"
+        fact = tr(
+            "it has other passwords or another CA ({reason}), as after a rollback of its disk. Old passwords might "
+            "still work there",
+            reason=view.reason.rstrip("."),
         )
-        return because(text.format(reason=view.reason.rstrip("."), apply=apply), apply)
+        return because(": " + fact, to_repair())
     if view.kind == "timeout":
-        text = tr(": {reason}. If it only runs a slow command, wait. If it hangs: {restart}")
-        return because(
-            text.format(reason=view.reason, restart=Run("restart", node.name)), Run("restart", node.name)
-        )
+        cost = tr("if it must be killed, it loses the writes that only its memory has")
+        restart = Advice(tr("If it hangs"), Run("restart", node.name), cost)
+        return because(": " + view.reason, Advice(tr("If it only runs a slow command, wait")), restart)
     if host and view.refused and (kind := LockHolder.read(host.lock_holder).kind) in ("restart", "update"):
-        text = tr(": it is stopped while `{command}` runs. Wait for that command", command=kind)
-        return Condition("nodes", NODES_ANSWER, "no", text, by_hand=True)
+        fact = tr("it is stopped while `{command}` runs", command=kind)
+        return because(": " + fact, Advice(tr("Wait for that command")))
     if host and not is_started(node, desired.hosts[node.host], host):
-        return because(tr(": {reason}. To start it: {apply}", reason=view.reason, apply=apply), apply)
-    return because(": " + view.reason + ". " + for_the_fix(), Run("check"))
+        return because(": " + view.reason, Advice(tr("To start it"), Run("apply")))
+    return because(": " + view.reason, for_the_fix())
 
 
-def _for_absent_host(host: Unreachable, desired: Desired, observed: Observed) -> str:
+def _for_absent_host(host: Unreachable, desired: Desired, observed: Observed) -> tuple[Advice, ...]:
     if host.advice:
-        return tr("First {advice}", advice=host.advice)
-    advice = tr("Start it, or let this computer reach its SSH port")
+        return (Advice(tr("First {advice}", advice=host.advice)),)
+    start = Advice(tr("Start it, or let this computer reach its SSH port"))
     if replacement(desired, observed):  # it might have the newest data
-        return advice
+        return (start,)
     absent = [
         name for name, facts in observed.hosts.items() if isinstance(facts, Unreachable) and not facts.advice
     ]
-    return tr(
-        "{advice}. If it is lost for good, remove or replace it in the deployment file, then: {apply}",
-        advice=advice,
-        apply=Run("apply", *for_each("--lost", absent)).conditional,
-    )
+    action = tr("If it is lost for good, remove or replace it in the deployment file, then")
+    return start, Advice(action, Run("apply", *for_each("--lost", absent)).conditional, COST_OF_LOST)
 
 
 def _cluster_conditions(servers: dict[str, NodeView]) -> Iterator[Condition]:
     def condition(name: str, problem: str) -> Condition:
-        return Condition.unless(problem and problem + ". " + for_the_fix(), "nodes", name)
+        return Condition.unless(problem, "nodes", name, "cluster-broken", for_the_fix())
 
     views = {n: v.cluster for n, v in servers.items() if v.cluster}
     failing = listed(n for n in servers if n not in views or not views[n].state_ok)
@@ -183,9 +192,11 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
     # A replica that is down or has no link is reported already. Here, a replica follows the wrong server.
     short = listed(name for name, replicas in linked.items() if all_linked and len(replicas) < spec.replicas)
     yield Condition.unless(
-        short and tr("too few replicas follow {primaries}. {advice}", primaries=short, advice=for_the_fix()),
+        short and tr("too few replicas follow {primaries}", primaries=short),
         "nodes",
         tr("every primary has its replicas"),
+        "replica-unlinked",
+        for_the_fix(),
     )
     if spec.mode == "standalone":
         return
@@ -193,25 +204,19 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
     # Hosts that do not answer this computer might still answer the other hosts.
     doubt: Answer = "no" if len(observed.facts) == len(observed.hosts) else "unknown"
     if not primaries:
-        yield Condition("failover", name, "unknown", tr("no primary answers. {advice}", advice=for_the_fix()))
+        yield Condition("failover", name, "unknown", "no-writes", tr("no primary answers"), (for_the_fix(),))
     for primary, replicas in linked.items():
         if not replicas:
-            yield Condition(
-                "failover",
-                name,
-                doubt,
-                tr(
-                    "no replica is ready to replace {primary}. {advice}",
-                    primary=primary,
-                    advice=for_the_fix(),
-                ),
-            )
+            fact = tr("no replica is ready to replace {primary}", primary=primary)
+            yield Condition("failover", name, doubt, "no-failover", fact, (for_the_fix(),))
         elif all(_is_barred(observed.views[n.name]) for n in replicas):
             yield _barred_condition(desired, name, primary, replicas[0].name)
         else:
-            yield Condition("failover", name, "yes")
-    if note := one_shard_note(desired):
-        yield Condition("failover", tr("enough primaries can vote"), "no", note, by_hand=True)
+            yield Condition("failover", name, "yes", "no-failover")
+    name = tr("enough primaries can vote")
+    fact, advice = one_shard_problem(desired)
+    if fact:
+        yield Condition("failover", name, "no", "failover-barred", fact, advice, by_hand=True)
     elif spec.mode == "cluster" and primaries:
         # A failed primary still counts for the majority, but does not vote.
         clusters = [cluster for n in primaries if (cluster := observed.views[n.name].cluster)]
@@ -225,10 +230,11 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
             # After a migration, the other servers must join the Cluster first.
             all_joined = all(len(cluster.nodes) >= len(desired.servers) for cluster in clusters)
             command = Run("reshard", "--rebalance") if all_joined else Run("apply")
-        problem += tr(", too few to elect a replica if one of them fails. Next: {command}", command=command)
+        problem += tr(", too few to elect a replica if one of them fails")
+        kind: Kind = "failover-barred" if len(primaries) == total else "no-failover"
         enough = len(primaries) - 1 >= majority(total)
         yield Condition.unless(
-            "" if enough else problem, "failover", tr("enough primaries can vote"), doubt, command
+            "" if enough else problem, "failover", name, kind, Advice(tr("Next"), command), answer=doubt
         )
 
 
@@ -246,13 +252,14 @@ def _barred_condition(desired: Desired, name: str, primary: str, replica: str) -
         advice = tr("Remove {key} from the deployment file, then", key=key)
     elif key not in desired.node(replica).settings:
         command = Run("cli", replica, "CONFIG", "SET", key, "no")
-    text = tr(
-        "no replica may replace {primary}: {replica} has {key} {value}. {advice}: {command}",
+    fact = tr(
+        "no replica may replace {primary}: {replica} has {key} {value}",
         primary=primary,
         replica=replica,
         key=key,
         value=value,
-        advice=advice,
-        command=command,
     )
-    return Condition("failover", name, "no", text, command, by_hand=desired.spec.settings.get(key) == value)
+    by_hand = desired.spec.settings.get(key) == value
+    return Condition(
+        "failover", name, "no", "failover-barred", fact, (Advice(advice, command),), by_hand=by_hand
+    )

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.health import NODES_ANSWER, NOT_REPLACED, Condition
+from redkeep.model.health import (
+    Advice,
+    Condition,
+)
 from redkeep.model.topology import Observed
 from redkeep.planning.confirmed import confirmed_primaries
 from redkeep.planning.desired import Desired
@@ -16,26 +19,27 @@ def replacement(desired: Desired, observed: Observed) -> Condition | None:
     if desired.spec.mode != "standalone" or len(primaries) != 1:
         return None
     ((primary, view),) = primaries
+    name = tr("the primary has not been replaced")
     followers = [desired.at(replica.address) for replica in view.replicas]
     if observed.promoted == primary.name or all(n == primary or n in followers for n in desired.all_servers):
         return None
     if observed.promoted in observed.nodes.keys() - observed.views.keys():
-        text = tr(
+        fact = tr(
             "{old} was replaced by {new}, which does not answer. {old} serves old data, and its new writes will be "
-            "dropped. Keep applications away from it, and start {new}",
+            "dropped",
             old=primary.name,
             new=observed.promoted,
         )
-        return Condition("writes", NOT_REPLACED, "no", text, Run("check"), by_hand=True)
+        advice = Advice(tr("Keep applications away from it, and start {new}", new=observed.promoted))
+        return Condition("writes", name, "no", "primary-replaced", fact, (advice,), by_hand=True)
     absent = [node.name for node in desired.servers if node.host not in observed.facts]
     if absent and not confirmed_primaries(desired, observed):
-        text = tr(
-            "it cannot be known whether {primary} is still the primary. If one of {others} was promoted, that server "
-            "has newer data: then start it, and do not declare its host lost",
-            primary=primary.name,
+        fact = tr("it cannot be known whether {primary} is still the primary", primary=primary.name)
+        action = tr(
+            "If one of {others} was promoted, that server has newer data: then start it, and do not declare its host lost",
             others=", ".join(absent),
         )
-        return Condition("nodes", NOT_REPLACED, "unknown", text, Run("check"), follows=NODES_ANSWER)
+        return Condition("nodes", name, "unknown", "primary-uncertain", fact, (Advice(action),))
     return None
 
 

@@ -6,7 +6,11 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.health import NO_FULL_SYNC, REPLICAS_ARE_CURRENT, Condition, for_the_fix
+from redkeep.model.health import (
+    Advice,
+    Condition,
+    for_the_fix,
+)
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.model.transfer import Transfer, sync_transfer
@@ -35,32 +39,33 @@ def full_syncs(desired: Desired, observed: Observed) -> dict[str, Transfer]:
 
 def sync_conditions(syncs: Mapping[str, Transfer]) -> Iterator[Condition]:
     for name, transfer in syncs.items():
-        text = tr(
-            "{node} is copying its primary's data (full sync): {progress}. Wait for that. If it stops or starts over: "
-            "{check}",
-            node=name,
-            progress=transfer.text,
-            check=Run("check").conditional,
+        fact = tr(
+            "{node} is copying its primary's data (full sync): {progress}", node=name, progress=transfer.text
         )
+        advice = (
+            Advice(tr("Wait for that")),
+            Advice(tr("If it stops or starts over"), Run("check").conditional),
+        )
+        title, stops = tr("no replica is in a full sync"), frozenset([name])
         yield Condition(
-            "nodes", NO_FULL_SYNC, "no", text, by_hand=True, stops=frozenset([name]), progress=transfer
+            "nodes", title, "no", "full-sync", fact, advice, by_hand=True, stops=stops, progress=transfer
         )
 
 
 def lag_condition(name: str, behind: int, gain_per_second: float) -> Condition:
-    text = tr(
+    fact = tr(
         "{node} is {size} and more than {seconds:.0f} s behind its primary, so a failover could lose writes",
         node=name,
         size=human(behind),
         seconds=MAX_BEHIND_S,
     )
+    title = tr("no replica lags")
     if gain_per_second <= 0:
-        text = tr("{problem}. It does not catch up. {advice}", problem=text, advice=for_the_fix())
-    else:
-        text = tr(
-            "{problem}. It catches up by {rate}/s: wait about {time}",
-            problem=text,
-            rate=human(int(gain_per_second)),
-            time=duration(max(1, round(behind / gain_per_second))),
-        )
-    return Condition("nodes", REPLICAS_ARE_CURRENT, "no", text, by_hand=gain_per_second > 0)
+        fact = tr("{problem}. It does not catch up", problem=fact)
+        return Condition("nodes", title, "no", "replica-lags", fact, (for_the_fix(),))
+    action = tr(
+        "It catches up by {rate}/s: wait about {time}",
+        rate=human(int(gain_per_second)),
+        time=duration(max(1, round(behind / gain_per_second))),
+    )
+    return Condition("nodes", title, "no", "replica-catching-up", fact, (Advice(action),), by_hand=True)

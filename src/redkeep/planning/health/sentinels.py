@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import NODES_ANSWER, Condition, for_the_fix
+from redkeep.model.health import Advice, Condition, Kind, for_the_fix, to_repair
 from redkeep.model.topology import Observed, SentinelEntry
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import ENOUGH_SENTINELS, failover_conditions, refusing_peers
+from redkeep.planning.quorum import failover_conditions, refusing_peers
 from redkeep.planning.writewarnings import failed_saves
 
 #: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
@@ -27,9 +26,9 @@ _SENT_BY_SENTINELS = {
 def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) -> Iterator[Condition]:
     """Judges the nodes that answer. ``nodes.py`` reports the others."""
 
-    def condition(name: str, problem: str, command: str = Run("check")) -> Condition:
-        fix = for_the_fix() if command == Run("check") else tr("To repair that: {command}", command=command)
-        return Condition.unless(problem and problem + ". " + fix, "failover", name, command=command)
+    def condition(name: str, fact: str, kind: Kind = "sentinels-disagree") -> Condition:
+        advice = to_repair() if kind == "sentinel-broken" else for_the_fix()
+        return Condition.unless(fact, "failover", name, kind, advice)
 
     if not desired.sentinels:
         return
@@ -42,7 +41,7 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
     yield condition(
         tr("every Sentinel watches the primary"),
         idle and tr("the primary is not watched by {sentinels}", sentinels=idle),
-        Run("apply"),
+        "sentinel-broken",
     )
     watched = {entry.address for entry in entries.values()}
     names = listed(sorted(node.name if (node := desired.at(a)) else str(a) for a in watched))
@@ -84,15 +83,13 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
     ]
     title = tr("every Sentinel is logged in to every server")
     yield condition(
-        title, _pairs(refused, tr("{sentinels} cannot log in to {others}")) if refused else "", Run("apply")
+        title,
+        _pairs(refused, tr("{sentinels} cannot log in to {others}")) if refused else "",
+        "sentinel-broken",
     )
     if unknown := [pair for pair in pairs if pair not in logins]:
-        text = (
-            _pairs(unknown, tr("it is not known whether {sentinels} can log in to {others}"))
-            + ". "
-            + for_the_fix()
-        )
-        yield Condition("failover", title, "unknown", text)
+        fact = _pairs(unknown, tr("it is not known whether {sentinels} can log in to {others}"))
+        yield Condition("failover", title, "unknown", "no-failover", fact, (for_the_fix(),))
     missed = [
         (s, other) for s, others in unseen.items() for other in sorted(others) if (s, other) not in refused
     ]
@@ -103,20 +100,18 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         these = [pair for pair in missed if (pair[1] in sentinels) == of_sentinels]
         yield condition(name, _pairs(these, tr("{sentinels} cannot see {others}")) if these else "")
 
-    for name, problem, command in failover_conditions(desired, observed.nodes):
-        held = Condition.unless(problem, "failover", name, command=command)
-        yield replace(held, follows=NODES_ANSWER) if name == ENOUGH_SENTINELS else held
+    yield from failover_conditions(desired, observed.nodes)
     # After a jump of the clock or a stall, a Sentinel is in TILT mode for 30 s, and takes part in no failover.
     tilted = [name for name in entries if observed.views[name].info.get("sentinel_tilt") == "1"]
     needed = max(desired.spec.quorum, majority(len(desired.sentinels)))
     if len(entries) - len(tilted) < needed:
-        text = tr(
+        fact = tr(
             "{count} of {total} Sentinels can vote, and {needed} must agree",
             count=len(entries) - len(tilted),
             total=len(desired.sentinels),
             needed=needed,
         )
-        text += (
+        fact += (
             tr(
                 ": TILT mode on {sentinels} ends 30 s after a stall or a jump of the clock",
                 sentinels=listed(tilted),
@@ -129,7 +124,9 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
             "failover",
             tr("enough Sentinels can vote"),
             "no" if all_seen else "unknown",
-            text + ". " + for_the_fix(),
+            "no-failover",
+            fact,
+            (for_the_fix(),),
         )
 
 
@@ -150,9 +147,13 @@ def renamed_command_conditions(desired: Desired, observed: Observed) -> Iterator
                 "the servers do not know the name under which {sentinels} would send {others} (rename-command)"
             ),
         )
-        text = tr("{problem}. To repair that: {command}", problem=problem, command=Run("apply"))
         yield Condition(
-            "failover", tr("the Sentinels use the commands' real names"), "no", text, Run("apply")
+            "failover",
+            tr("the Sentinels use the commands' real names"),
+            "no",
+            "sentinel-broken",
+            problem,
+            (to_repair(),),
         )
 
 
@@ -164,20 +165,19 @@ def lacking_command_conditions(desired: Desired, lacking: Mapping[str, list[str]
     for name, commands in sorted(lacking.items()):
         if commands:
             restart = Run("restart", name).conditional
-            text = tr(
-                "{node} lacks {commands}, so the Sentinels cannot change its role. Remove rename-command from {file}, "
-                "then: {restart}",
+            fact = tr(
+                "{node} lacks {commands}, so the Sentinels cannot change its role",
                 node=name,
                 commands=listed(commands),
-                file=desired.node(name).paths.own_config,
-                restart=restart,
             )
+            action = tr("Remove rename-command from {file}, then", file=desired.node(name).paths.own_config)
             yield Condition(
                 "failover",
                 tr("the servers have the commands of a failover"),
                 "no",
-                text,
-                restart,
+                "failover-barred",
+                fact,
+                (Advice(action, restart),),
                 by_hand=True,
             )
 

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
 
 from redkeep.errors import ReplyError, WireError
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.health import ACCEPTS_WRITES, NODES_ANSWER, Condition, for_the_fix
+from redkeep.model.health import Advice, Condition, Kind, for_the_fix
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.switchover import is_writable
-from redkeep.planning.writewarnings import server_warnings, write_warnings
+from redkeep.planning.writewarnings import ACCEPTS_WRITES, server_warnings, write_warnings
 
 _MIN_REPLICAS = "min-replicas-to-write"
-#: The errors of a primary that misses other nodes.
-_WITHOUT_PEERS = ("NOREPLICAS", "CLUSTERDOWN")
+#: Error of a test write -> the kind of problem.
+_KINDS: dict[str, Kind] = {
+    "NOREPLICAS": "writes-need-nodes",
+    "CLUSTERDOWN": "writes-need-nodes",
+    "OOM": "memory-full",
+}
 
 
 def write_conditions(
@@ -29,47 +32,34 @@ def write_conditions(
         else tr("no primary answers")
     )
     yield Condition.unless(
-        "" if is_writable(desired, observed) else problem + ". " + for_the_fix(),
+        "" if is_writable(desired, observed) else problem,
         "writes",
         tr("every key has a primary"),
-        "no" if len(observed.facts) == len(observed.hosts) else "unknown",
+        "no-writes",
+        for_the_fix(),
+        answer="no" if len(observed.facts) == len(observed.hosts) else "unknown",
     )
     for name, error in test_writes.items():
         # The server's own figures say more than its error, and a full server can still accept a tiny write.
-        warnings = list(server_warnings(name, observed.views[name]))
-        problem = next((w.text for w in warnings if w.refused), "")
-        if not problem and isinstance(error, ReplyError) and error.code == "OOM":
-            problem = next((w.if_out_of_memory for w in warnings), "")
-        command: str = Run("check")
-        if not problem and isinstance(error, ReplyError) and error.code == "NOREPLICAS":
-            problem, command = _too_few_replicas(desired, name, observed.views[name])
-        if not problem and isinstance(error, ReplyError):
-            problem = tr(
-                "{name} refuses writes: {reason}. {advice}",
-                name=name,
-                reason=error.what.rstrip("."),
-                advice=for_the_fix(),
-            )
-        elif not problem and error:
-            command = Run("cli", name, "CLIENT", "UNPAUSE")
-            problem = tr(
-                "{name} does not complete a write ({reason}). If CLIENT PAUSE is the cause: {command}",
-                name=name,
-                reason=error.what,
-                command=command,
-            )
-        yield replace(
-            Condition.unless(problem, "writes", ACCEPTS_WRITES, command=command),
-            by_hand=any(w.if_out_of_memory and problem == w.if_out_of_memory for w in warnings),
-            follows=NODES_ANSWER if isinstance(error, ReplyError) and error.code in _WITHOUT_PEERS else None,
-        )
+        view, code = observed.views[name], error.code if isinstance(error, ReplyError) else ""
+        warnings = server_warnings(name, view, answers_oom=code == "OOM")
+        if refusal := next((w for w in warnings if w.topic == "writes"), None):
+            yield refusal
+            continue
+        fact, advice = _too_few_replicas(desired, name, view) if code == "NOREPLICAS" else ("", for_the_fix())
+        if not fact and isinstance(error, ReplyError):
+            fact = tr("{name} refuses writes: {reason}", name=name, reason=error.what.rstrip("."))
+        elif not fact and error:
+            fact = tr("{name} does not complete a write ({reason})", name=name, reason=error.what)
+            advice = Advice(tr("If CLIENT PAUSE is the cause"), Run("cli", name, "CLIENT", "UNPAUSE"))
+        yield Condition.unless(fact, "writes", ACCEPTS_WRITES, _KINDS.get(code, "writes-refused"), advice)
 
 
-def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, str]:
-    """Returns the problem of a primary that answers NOREPLICAS, and its command. The problem is empty without figures."""
+def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, Advice]:
+    """Returns the fact and the advice for a primary that answers NOREPLICAS. The fact is empty without figures."""
     needed, good = view.config.get(_MIN_REPLICAS, ""), view.info.get("min_slaves_good_slaves")
     if not (needed.isdecimal() and good):
-        return "", Run("check")
+        return "", for_the_fix()
     problem = trn(
         "{name} refuses writes (NOREPLICAS): it needs {count} replica, has {good}",
         "{name} refuses writes (NOREPLICAS): it needs {count} replicas, has {good}",
@@ -78,25 +68,11 @@ def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str,
         good=good,
     )
     if desired.node(name).settings.get(_MIN_REPLICAS, "0") != needed:
-        return tr(
-            "{problem}. To restore {setting}: {command}",
-            problem=problem,
-            setting=_MIN_REPLICAS,
-            command=Run("apply"),
-        ), Run("apply")
-    return problem + ". " + for_the_fix(), Run("check")
+        return problem, Advice(tr("To restore {setting}", setting=_MIN_REPLICAS), Run("apply"))
+    return problem, for_the_fix()
 
 
 def limit_conditions(observed: Observed, known: Iterable[Condition] = ()) -> Iterator[Condition]:
     """Yields a failing condition for each limit that is near, unless ``known`` says that it is reached."""
-    reported = {condition.text for condition in known if condition.text}
-    for warning in write_warnings(observed):
-        if not warning.refused and warning.if_out_of_memory not in reported:
-            yield Condition(
-                "deployment",
-                tr("memory and disks have room"),
-                "no",
-                warning.text,
-                by_hand=True,
-                stops=warning.stops,
-            )
+    full = {c.node for c in known if c.kind == "memory-full" and c.node}
+    yield from (w for w in write_warnings(observed) if w.topic != "writes" and w.node not in full)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import MigrationStatus
+from redkeep.model.health import Advice
 from redkeep.planning.migration.facts import Facts
 from redkeep.planning.migration.next import Goal, Reason, Request, refusal, ways_out
 from redkeep.planning.migration.states import State, is_reshaped, serves_applications, state_of
@@ -36,12 +37,16 @@ MEANINGS: dict[State, str] = {
     ),
 }
 _EFFECTS: dict[Goal, str] = {
-    "start": tr("to bring the copy up to date: {command}"),
-    "cut-over": tr("to make the deployment the primary: {command}"),
-    "back": tr("to return to the old server with all writes: {command}"),
-    "finish": tr("to end the migration, and go on with the deployment's keys: {command}"),
-    "cancel": tr("to end the migration, and delete the deployment's keys: {command}"),
-    "abandon": tr("to go on with the old server, and give up the writes that it lacks: {command}"),
+    "start": tr("to bring the copy up to date"),
+    "cut-over": tr("to make the deployment the primary"),
+    "back": tr("to return to the old server with all writes"),
+    "finish": tr("to end the migration, and go on with the deployment's keys"),
+    "cancel": tr("to end the migration, and delete the deployment's keys"),
+    "abandon": tr("to go on with the old server, and give up the writes that it lacks"),
+}
+_COSTS: dict[Goal, str] = {
+    "cancel": tr("the deployment's keys are deleted"),
+    "abandon": tr("writes that only the deployment has are lost"),
 }
 #: What can be done about a refusal without Redkeep.
 _REMEDIES: dict[Reason, str] = {
@@ -69,24 +74,29 @@ def command_of(request: Request, facts: Facts, wish: Goal | None = None) -> Run:
 
 def advice(facts: Facts, wish: Goal | None = None, first: str = "") -> str:
     """``first`` is a remedy that comes before the commands."""
-    effects = dict(_EFFECTS)
+    return joined("; ", (choice.text for choice in _choices(facts, wish, first)))
+
+
+def _choices(facts: Facts, wish: Goal | None = None, first: str = "") -> tuple[Advice, ...]:
+    effects, costs = dict(_EFFECTS), dict(_COSTS)
     if facts.found.late_writes:
-        effects["finish"] = tr(
-            "to go on with the deployment, and give up the writes that it lacks: {command}"
-        )
-    lines = [effects[way.goal].format(command=command_of(way, facts, wish)) for way in ways_out(facts, wish)]
-    if facts.missing and not lines:
-        lines = [
-            tr(
-                "if the hosts are lost for good, remove the deployment, and begin again: {destroy}",
-                destroy=Run("destroy").conditional,
-            )
-        ]
+        effects["finish"] = tr("to go on with the deployment, and give up the writes that it lacks")
+    ways = ways_out(facts, wish)
+    if facts.found.late_writes or any(way.goal == "finish" and way.accept_loss for way in ways):
+        costs["finish"] = tr("writes that only the old server has are lost")
+    choices = [
+        Advice(effects[way.goal], command_of(way, facts, wish), costs.get(way.goal, "")) for way in ways
+    ]
+    if facts.missing and not choices:
+        action = tr("if the hosts are lost for good, remove the deployment, and begin again")
+        choices = [Advice(action, Run("destroy").conditional, costs["cancel"])]
     if state_of(facts) == "source-replaced":
         first = first or tr(
             "wait for the end of its failover, or make it the primary again; then repeat the command"
         )
-    return joined("; ", filter(None, [first, *lines])) or tr("bring the old server back")
+    if first:
+        choices.insert(0, Advice(first))
+    return tuple(choices) or (Advice(tr("bring the old server back")),)
 
 
 def remedy(reason: Reason) -> str:
@@ -197,10 +207,10 @@ def status_of(facts: Facts, *, running: bool) -> MigrationStatus:
         text += tr("; there is no way back while the old server does not answer")
     # Where the ways give up different data, the user must choose. A failed host might return.
     if facts.missing or (facts.new != "primary" and serves_applications(facts) and not reshaped):
-        choices = advice(facts, first=tr("bring the deployment's hosts and servers back"))
+        choices = _choices(facts, first=tr("bring the deployment's hosts and servers back"))
         return MigrationStatus(text, Run("status"), healthy, reshaped, state, choices)
     choices = (
-        advice(facts) if state in ("both-writable", "source-lost", "source-replaced", "abandoned") else ""
+        _choices(facts) if state in ("both-writable", "source-lost", "source-replaced", "abandoned") else ()
     )
     return MigrationStatus(
         text, _first_way(facts), healthy, reshaped or state == "source-lost", state, choices

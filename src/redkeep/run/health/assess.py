@@ -17,13 +17,10 @@ from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.checkup import BackupTimes, MigrationStatus
 from redkeep.model.health import (
-    MATCHES_FILE,
-    MIGRATION_IN_ORDER,
-    NO_HALF_RESTORE,
-    REPLICAS_ARE_CURRENT,
-    REPLICAS_ARE_EQUAL,
+    Advice,
     Condition,
     Health,
+    Topic,
 )
 from redkeep.model.partner import Partner
 from redkeep.model.runningbackup import RunningBackup
@@ -31,6 +28,7 @@ from redkeep.model.topology import Observed
 from redkeep.model.transfer import RateMeter, Transfer
 from redkeep.model.values import Value
 from redkeep.observe.reachability import probe
+from redkeep.planning import restore
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.backups import backup_conditions, last_backup_condition
@@ -39,7 +37,7 @@ from redkeep.planning.health.clearclients import clear_client_conditions
 from redkeep.planning.health.clocks import clock_conditions
 from redkeep.planning.health.cuts import sides, with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
-from redkeep.planning.health.hosts import backup_setup_problem, host_conditions, open_port_conditions
+from redkeep.planning.health.hosts import backup_setup_condition, host_conditions, open_port_conditions
 from redkeep.planning.health.machines import machine_conditions
 from redkeep.planning.health.nodes import (
     answering_conditions,
@@ -80,7 +78,6 @@ from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for
 from redkeep.state.lock import lock_holder
-from redkeep.state.unfinished import restore_status
 
 #: After a change of the primary, Sentinels log in again within a second, and send their news every two seconds.
 _SETTLE_S = 2.5
@@ -131,7 +128,7 @@ async def assess(
         backup_times(deployment, state),
         proxy_conditions(deployment, state),
     )
-    if not any(c.name == REPLICAS_ARE_CURRENT for c in conditions):  # a silent replica is behind too
+    if not any(c.kind == "replica-lags" for c in conditions):  # a silent replica is behind too
         conditions += lagging.values()
     conditions += [
         *of_machines,
@@ -150,10 +147,7 @@ async def assess(
     if backup and spec.backup and not (spec.backup.every or backup.problem):
         backup = None
     if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
-        problem = backup_setup_problem(state.desired, state.observed)
-        conditions.append(
-            Condition.unless(problem, "backups", tr("the hosts take backups"), command=Run("apply"))
-        )
+        conditions.append(backup_setup_condition(state.desired, state.observed))
         conditions += backup_conditions(backup, spec.backup.every, time.time(), spec.name)
         conditions += clock_conditions(state.observed)
     elif backup and spec.backup and not spec.backup.every:
@@ -162,14 +156,9 @@ async def assess(
     if not (returned or is_changing or migration or Partner.read(deployment.unfinished.requests)):
         conditions += foreign_replica_conditions(state.desired, state.observed)
     for host in returned:
-        text = tr(
-            "{host} is no longer in the deployment file, but its old servers still run: {apply} stops them",
-            host=host,
-            apply=Run("apply"),
-        )
-        conditions.append(
-            Condition("deployment", tr("removed hosts run no servers"), "no", text, Run("apply"))
-        )
+        fact = tr("{host} is no longer in the deployment file, but its old servers still run", host=host)
+        name, advice = tr("removed hosts run no servers"), Advice(tr("To stop them"), Run("apply"))
+        conditions.append(Condition("deployment", name, "no", "removed-host-runs", fact, (advice,)))
     conditions += _change_conditions(deployment, state, migration)
     if (
         all(c.answer == "yes" for c in of_machines)
@@ -238,8 +227,7 @@ async def _serving(
     desired, observed = state.desired, state.observed
     if migration and migration.reshaped and len(observed.views) == len(observed.nodes):
         # The migration has changed the servers' roles on purpose.
-        problem = "" if migration.healthy else migration.line
-        conditions = [Condition.unless(problem, "writes", MIGRATION_IN_ORDER, command=migration.next)]
+        conditions = [_migration_condition("writes", migration)]
         conditions += answering_conditions(desired, observed)
         return conditions
     conditions, meters = [], defaultdict[str, RateMeter](RateMeter)
@@ -265,12 +253,17 @@ async def _serving(
         conditions += passing if at_rest else ()
         all_answer = all(n.name in observed.views for n in desired.nodes)
         settled = all(c.answer == "yes" for c in ready) or not all_answer
-        return settled and not any(c.name == REPLICAS_ARE_EQUAL for c in conditions)
+        return settled and not any(c.kind == "replica-differs" for c in conditions)
 
     await wait_for(
         tr("all nodes to be healthy"), is_settled, stalled_after=_SETTLE_S, poll=0.25, must_answer=True
     )
     return conditions
+
+
+def _migration_condition(topic: Topic, migration: MigrationStatus) -> Condition:
+    fact, name = "" if migration.healthy else migration.text, tr("the migration is in order")
+    return Condition.unless(fact, topic, name, "migration-stuck", *migration.advice, command=migration.next)
 
 
 def _backups_expected(deployment: Session, backup: BackupTimes) -> bool:
@@ -283,29 +276,29 @@ def _change_conditions(
 ) -> Iterator[Condition]:
     """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
     _, holder = lock_holder(state.observed)
-    problem, command = restore_status(deployment.unfinished, state.observed)
-    yield Condition.unless(problem, "deployment", NO_HALF_RESTORE, command=command)
+    step = restore.next_step(deployment.unfinished.requests, restore.facts_of(state.observed))
+    problem, ways = (step.what, [step.advice]) if step else ("", [])
+    yield Condition.unless(problem, "deployment", tr("no restore is half done"), "restore-unfinished", *ways)
     users = (line for view in state.observed.views.values() if view.role == "primary" for line in view.acl)
     if problem and not holder and any(CLOSED in line or CLOSED_MARK in line for line in users):
         # The test write is the admin's, and succeeds. The text above explains this answer.
-        yield Condition("writes", tr("applications can write"), "no", command=command)
+        yield Condition("writes", tr("applications can write"), "no", "restore-unfinished")
     behind = hosts_behind(deployment.unfinished.requests)
     yield from behind_conditions(behind, state.observed)
     if migration:
-        problem = "" if migration.healthy else migration.line
-        yield Condition.unless(problem, "deployment", MIGRATION_IN_ORDER, command=migration.next)
+        yield _migration_condition("deployment", migration)
         return
-    title, observed = MATCHES_FILE, state.observed
+    title, observed = tr("the deployment matches its file"), state.observed
     if holder or behind.keys() & observed.hosts.keys():
         return  # differences are expected
     if not is_comparable(deployment):
         if deployment.unfinished.has_applied_file:
-            text = tr(
+            fact = tr(
                 "the file was edited, and the hosts' record does not tell the applied one, so changes by hand cannot "
-                "be found. To see all differences: {plan}",
-                plan=Run("plan"),
+                "be found"
             )
-            yield Condition("deployment", title, "unknown", text, Run("plan"))
+            advice = Advice(tr("To see all differences"), Run("plan"))
+            yield Condition("deployment", title, "unknown", "drift-unknown", fact, (advice,))
         return
     # Another version of Redkeep wrote other files and settings. That is no fault, so only other differences count.
     state = replace(state, desired=replace(state.desired, proxies=()))  # proxies have conditions of their own
@@ -314,14 +307,12 @@ def _change_conditions(
         state, _NEVER_AFTER_UPGRADE if deployment.unfinished.upgraded or problem else None
     )
     if not pending and any(node.name not in observed.views for node in state.desired.nodes):
-        yield Condition("deployment", title, "unknown")
+        yield Condition("deployment", title, "unknown", "drift-unknown")
     else:
         # apply would also carry out the edit that waits, or refuse it.
         command = Run("plan" if deployment.hides_edit else "apply")
-        problem = pending and tr(
-            "the deployment differs from its file: {apply} ({pending})", pending=pending, apply=command
-        )
-        yield Condition.unless(problem, "deployment", title, command=command)
+        problem = pending and tr("the deployment differs from its file ({pending})", pending=pending)
+        yield Condition.unless(problem, "deployment", title, "drift", Advice("", command))
 
 
 def pending_steps(state: State, actions: Collection[str] | None = None) -> str:

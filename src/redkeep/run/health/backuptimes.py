@@ -127,6 +127,7 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         lost=lost if 0 <= time.time() + MAX_CLOCK_ERROR_S - lost < _LOSS_COUNTS_S else None,
         missing_programs={host: record["missing"] for host, record in states.items() if "missing" in record},
         is_known=any(node.host in states for node in state.desired.servers),
+        is_complete=all(node.host in states for node in state.desired.servers),
         writes=writes,
         writes_awaited_since=awaited if uploaders and not writes else None,
         unverified_since=min((times[1] for times in runs if len(times) > 1), default=None),

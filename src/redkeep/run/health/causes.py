@@ -1,86 +1,134 @@
-"""Orders the problems of a deployment: the most urgent first, and under each cause the problems that follow from it."""
+"""The order of causes. ``ORDER`` has every kind of problem, the most urgent first, and what can cause it.
+
+A problem stands under the first of its possible causes that is present. A cause is as urgent as its most urgent effect.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
-from redkeep.model.advice import Run
-from redkeep.model.health import (
-    ACCEPTS_WRITES,
-    LAST_BACKUP_WORKED,
-    MACHINES_ARE_MEMBERS,
-    MATCHES_FILE,
-    MIGRATION_IN_ORDER,
-    NO_FULL_SYNC,
-    NODES_ANSWER,
-    NOT_REPLACED,
-    SERVERS_SAVE,
-    TOPICS,
-    Condition,
+from redkeep.model.health import Condition, Kind
+
+
+class Row(NamedTuple):
+    #: The possible causes, the likeliest first. If the problem stops nodes, they must stop all of these nodes too.
+    follows: tuple[Kind, ...] = ()
+    #: if this kind is present, it comes first, although it is not known to be the cause
+    after: Kind | None = None
+    #: whether a person must act before ``apply`` can be the next step
+    bars_apply: bool = False
+
+
+_WHY_DOWN: tuple[Kind, ...] = (
+    *("host-removed", "address-changed", "host-empty", "port-taken", "address-wrong", "network-cut"),
+    *("load-failed", "data-missing", "cannot-start", "disk-full", "certificate-expired"),
 )
+_DOWN: tuple[Kind, ...] = (*_WHY_DOWN, "save-failed", "host-down", "node-down", "full-sync")
+#: Without a failed node, a change by hand is the likeliest cause of wrong roles, links and votes.
+_DOWN_OR_DRIFT: tuple[Kind, ...] = (*_DOWN, "drift")
 
-#: These follow from any other problem that stops the same nodes.
-_HAVE_A_REASON = (NODES_ANSWER, SERVERS_SAVE)
+ORDER: dict[Kind, Row] = {
+    # Other repairs would give up the newer data, or wait for the migration.
+    "primary-replaced": Row(),
+    "migration-stuck": Row(),
+    # Nodes do not work.
+    "host-removed": Row(),
+    "address-changed": Row(),
+    "host-empty": Row(),
+    "port-taken": Row(bars_apply=True),
+    "address-wrong": Row(bars_apply=True),
+    "network-cut": Row(),
+    "load-failed": Row(),
+    "data-missing": Row(),
+    "cannot-start": Row(),
+    "disk-full": Row(),
+    "certificate-expired": Row(),
+    "save-failed": Row(_WHY_DOWN),
+    "host-down": Row(_WHY_DOWN),
+    "node-down": Row(_WHY_DOWN),
+    "full-sync": Row(),  # it ends by itself
+    # Writes fail.
+    "no-writes": Row(_DOWN_OR_DRIFT),
+    "memory-full": Row(),
+    "writes-refused": Row(("network-cut",)),
+    "writes-need-nodes": Row(_DOWN),
+    "clear-clients-lost": Row(("network-cut",)),
+    "proxy-no-majority": Row(_DOWN),
+    "proxy-down": Row(("network-cut",)),
+    "proxy-no-writes": Row(("memory-full", "writes-refused", "writes-need-nodes", *_DOWN_OR_DRIFT)),
+    "promotion-needed": Row(_DOWN),
+    # A failover would fail.
+    "sentinel-broken": Row(),
+    "sentinels-disagree": Row(_DOWN_OR_DRIFT),
+    "sentinels-down": Row(_DOWN),
+    "no-failover": Row(_DOWN_OR_DRIFT),
+    "failover-barred": Row(),
+    "proxy-cut-off": Row(_DOWN_OR_DRIFT),
+    "foreign-replica": Row(),
+    # Copies are missing, or differ.
+    "replica-unlinked": Row(_DOWN_OR_DRIFT),
+    "two-primaries": Row(_DOWN_OR_DRIFT),
+    "cluster-broken": Row(_DOWN_OR_DRIFT),
+    "replica-lags": Row(_DOWN_OR_DRIFT),
+    "slots-open": Row(),
+    "foreign-node": Row(_DOWN_OR_DRIFT),
+    "replica-differs": Row(),
+    "replica-catching-up": Row(),
+    "primary-uncertain": Row(_DOWN),
+    # Backups
+    "backup-not-running": Row(),
+    "backup-program-missing": Row(),
+    "backup-lost": Row(),
+    "backup-store-unseen": Row(),
+    "backup-unknown": Row(),
+    "backup-other-store": Row(),
+    "backup-failed": Row(after="drift"),  # no new backup undoes a change by hand
+    "backup-overdue": Row(),
+    "backup-unverified": Row(),
+    "clock-wrong": Row(),
+    # Nothing fails yet.
+    "proxy-unchecked": Row(),
+    "proxy-outdated": Row(),
+    "filter-broken": Row(),
+    "keep-timed-out": Row(),
+    "would-not-start": Row(),
+    "memory-low": Row(),
+    "disk-low": Row(),
+    "certificate-due": Row(),
+    "port-blocked": Row(),
+    "removed-host-runs": Row(),
+    "restore-unfinished": Row(),
+    "host-behind": Row(_DOWN),
+    "old-access": Row(),
+    "host-outdated": Row(),
+    "drift-unknown": Row(),
+    "drift": Row(),
+}
 
 
 def by_cause(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
-    """Sets ``follows``. A problem that has it already follows from nodes that do not work, if there are any."""
-    ordered = sorted(conditions, key=_urgency)
-    if any((c.name, c.answer) == (MATCHES_FILE, "no") for c in ordered):
-        # A change by hand can make backups fail, and no new backup undoes it.
-        ordered.sort(key=lambda c: c.name == LAST_BACKUP_WORKED)
-    problems = [c for c in ordered if c.answer != "yes" and c.text]
-    stopping = [c for c in problems if c.stops]
-    # Without a failed node, a change by hand is the likeliest cause.
-    first = next(iter(stopping or [c for c in problems if c.name == MATCHES_FILE and c.answer == "no"]), None)
+    """Returns the problems in order and with their ``cause``, and then the other conditions."""
+    conditions, kinds = list(conditions), list(ORDER)
+    problems = [c for c in conditions if c.is_problem]
 
-    def cause_of(problem: Condition) -> Condition | None:
-        if problem.name in _HAVE_A_REASON:
-            return _reason_of(problem, stopping)
-        is_effect = _is_symptom(problem) or bool(problem.follows and stopping)
-        return first if is_effect and not problem.stops else None
+    def place(problem: Condition) -> float:
+        earlier = next((p for p in problems if p.kind == ORDER[problem.kind].after), None)
+        return place(earlier) + 0.5 if earlier else kinds.index(problem.kind)
 
-    causes = [cause_of(problem) for problem in problems]
-    result = []
-    for root, own_cause in zip(problems, causes, strict=True):
-        if own_cause is None:
-            effects = (c for c, cause in zip(problems, causes, strict=True) if cause is root)
-            result += [replace(root, follows=None), *(replace(c, follows=root.name) for c in effects)]
-    if first and not stopping and any(causes):  # it is as urgent as its effects
-        result.sort(key=lambda c: not _leads(c) and (c.follows or c.name) != first.name)
-    return (*result, *(c for c in ordered if c not in problems))
+    groups: dict[int, list[Condition]] = {}
+    for problem in sorted(problems, key=place):
+        root = _root(problem, problems)
+        group = groups.setdefault(id(root), [root])
+        if problem is not root:
+            group.append(replace(problem, cause=root))
+    return (*(c for group in groups.values() for c in group), *(c for c in conditions if not c.is_problem))
 
 
-def _reason_of(effect: Condition, stopping: Sequence[Condition]) -> Condition | None:
-    reasons = [c for c in stopping if c.name not in _HAVE_A_REASON and c.stops & effect.stops]
-    return reasons[0] if reasons and effect.stops <= {node for c in reasons for node in c.stops} else None
-
-
-def _is_symptom(problem: Condition) -> bool:
-    """Whether it only says that roles, links or votes are wrong, and has no cure of its own."""
-    return (
-        problem.topic in ("writes", "failover", "nodes")
-        and problem.command == Run("check")
-        and not problem.by_hand
-        and problem.name not in (NOT_REPLACED, ACCEPTS_WRITES)
-    )
-
-
-def _leads(condition: Condition) -> bool:
-    """Other repairs wait for a migration, and would give up the newer data of a replaced primary."""
-    return (condition.name, condition.answer) == (NOT_REPLACED, "no") or condition.name == MIGRATION_IN_ORDER
-
-
-def _urgency(condition: Condition) -> tuple[int, ...]:
-    return (
-        (condition.name, condition.answer) != (NOT_REPLACED, "no"),
-        not _leads(condition),
-        condition.name != MACHINES_ARE_MEMBERS,
-        not condition.stops,
-        condition.name == NO_FULL_SYNC,  # it ends by itself
-        condition.name == NODES_ANSWER,
-        condition.name == SERVERS_SAVE,
-        bool(condition.stops) and condition.answer != "unknown",  # a host that is off comes before a process
-        TOPICS.index(condition.topic),
-    )
+def _root(problem: Condition, problems: Sequence[Condition]) -> Condition:
+    causes = [c for kind in ORDER[problem.kind].follows for c in problems if c.kind == kind]
+    if problem.stops:
+        causes = [c for c in causes if c.stops & problem.stops]
+    is_explained = causes and problem.stops <= {node for c in causes for node in c.stops}
+    return _root(causes[0], problems) if is_explained else problem

@@ -8,7 +8,7 @@ import shlex
 from redkeep.errors import EngineError, HostError
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
-from redkeep.model.health import NODES_ANSWER, Condition
+from redkeep.model.health import Condition
 from redkeep.model.loadfailure import LoadFailure, load_failure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
@@ -49,8 +49,9 @@ async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed
                 "nodes",
                 tr("every server loads its files"),
                 "no",
-                str(remedy),
-                remedy.command,
+                "load-failed",
+                remedy.problem,
+                (remedy.advice,),
                 stops=frozenset([name]),
             )
         )
@@ -59,9 +60,9 @@ async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed
             "writes",
             tr("no replica waits for its promotion"),
             "unknown",
-            str(remedy),
-            remedy.command,
-            follows=NODES_ANSWER,
+            "promotion-needed",
+            remedy.problem,
+            (remedy.advice,),
         )
         for _, remedy in promotions(desired, observed)
         if remedy.command not in {c.command for c in conditions}
@@ -77,7 +78,7 @@ def require_loadable(desired: Desired, observed: Observed, node: DesiredNode, fa
         raise EngineError(
             remedy.problem,
             where=node.host + ": " + node.paths.data,
-            next=remedy.advice + ": " + remedy.command,
+            next=remedy.advice.text,
         )
 
 

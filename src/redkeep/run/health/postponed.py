@@ -13,7 +13,7 @@ from redkeep.messages.recognition import recognized
 from redkeep.messages.text import Suggestion, commands_of, map_commands
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import Condition
+from redkeep.model.health import Advice, Condition
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.migration.facts import Facts
@@ -54,9 +54,13 @@ class Postponing(Value):
         if condition.answer == "yes":
             return condition
         refused = any(self._later(run) for _, run in commands_of(condition.command))
-        return replace(
-            condition, text=self.text(condition.text), command=Run("status") if refused else condition.command
-        )
+        advice = tuple(map(self._advice, condition.advice))
+        return replace(condition, advice=advice, command=Run("status") if refused else condition.command)
+
+    def _advice(self, advice: Advice) -> Advice:
+        if isinstance(advice.command, Run) and (later := self._later(advice.command)):
+            return replace(advice, command="", postponed=later)
+        return replace(advice, action=self.text(advice.action))
 
     def _later(self, run: Suggestion) -> str:
         """Returns the text for a refused command, or "" if the door accepts it."""

@@ -11,7 +11,7 @@ from redkeep.errors import HostError, RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import NODES_ANSWER, PROXIES_CURRENT, PROXIES_WORK, Answer, Condition
+from redkeep.model.health import Advice, Answer, Condition
 from redkeep.model.proxy import OLD_SERVER, ProxyReport
 from redkeep.model.topology import Observed, ProxyView, Unreachable
 from redkeep.observe.healthprobes import try_write
@@ -35,6 +35,7 @@ from redkeep.wire.client import Client, Login
 #: Seconds that a proxy may need to follow a change of the primary.
 _SETTLE_S = 2.5
 _TIMEOUT_S = 3.0
+_WORKS, _CURRENT = "every proxy leads to the primary", "every proxy is up to date"
 
 
 def repair_command(deployment: Session, state: State) -> str:
@@ -55,15 +56,16 @@ async def proxy_conditions(deployment: Session, state: State) -> list[Condition]
         *(write_problem(deployment, state, observed, proxy, view) for proxy, view in proxies)
     )
     if (conditions or any(problems)) and (primary := unconfirmed_primary(desired, observed)):
-        promote = Run("promote", primary.name)
-        text = tr(
-            "the proxies do not use the primary {primary}, because most Sentinels do not answer. "
-            "To use it without them: {promote}",
+        cost = tr(
+            "if the other hosts still run, they keep a second primary, and its writes are dropped later"
+        )
+        advice = Advice(tr("To use it without them"), Run("promote", primary.name), cost)
+        fact = tr(
+            "the proxies do not use the primary {primary}, because most Sentinels do not answer",
             primary=primary.name,
-            promote=promote,
         )
         answer: Answer = "no" if any(problems) else "unknown"
-        conditions.append(Condition("writes", PROXIES_WORK, answer, text, promote, follows=NODES_ANSWER))
+        conditions.append(Condition("writes", _WORKS, answer, "proxy-no-majority", fact, (advice,)))
     comparable = (
         not deployment.edit.waits
         and not (lock_holder(observed)[1] or deployment.unfinished.upgraded)
@@ -72,34 +74,30 @@ async def proxy_conditions(deployment: Session, state: State) -> list[Condition]
     for (proxy, view), problem in zip(proxies, problems, strict=True):
         outdated = update_reason(proxy, view) if comparable else ""
         if problem and (outdated or view.report is None):
-            text = tr(
-                "{host}: {problem}. To repair it: {command}",
-                host=proxy.host,
-                problem=problem,
-                command=command,
-            )
-            conditions.append(Condition("writes", PROXIES_WORK, "no", text, command))
+            fact, advice = f"{proxy.host}: " + problem, Advice(tr("To repair it"), command)
+            conditions.append(Condition("writes", _WORKS, "no", "proxy-down", fact, (advice,)))
         elif outdated:
-            text = tr(
-                "{host}: its proxy is not up to date, and might fail after a failover or a reboot: {command}",
+            fact = tr(
+                "{host}: its proxy is not up to date, and might fail after a failover or a reboot",
                 host=proxy.host,
-                command=command,
             )
-            conditions.append(Condition("deployment", PROXIES_CURRENT, "no", text, command))
+            conditions.append(
+                Condition("deployment", _CURRENT, "no", "proxy-outdated", fact, (Advice("", command),))
+            )
         else:
             conditions.append(
-                Condition.unless(problem and f"{proxy.host}: {problem}", "writes", PROXIES_WORK)
+                Condition.unless(problem and f"{proxy.host}: " + problem, "writes", _WORKS, "proxy-no-writes")
             )
             if not (problem or migration) and (
                 silent := await _silent_nodes(deployment, observed, proxy, view)
             ):
-                text = tr(
-                    "{host}: its proxy cannot reach {nodes}, and might not follow a failover. "
-                    "Check the security group and the network",
+                fact = tr(
+                    "{host}: its proxy cannot reach {nodes}, and might not follow a failover",
                     host=proxy.host,
                     nodes=listed(silent),
                 )
-                conditions.append(Condition("failover", PROXIES_WORK, "no", text))
+                advice = Advice(tr("Check the security group and the network"))
+                conditions.append(Condition("failover", _WORKS, "no", "proxy-cut-off", fact, (advice,)))
     return conditions
 
 
@@ -107,12 +105,12 @@ def unchecked_proxies(deployment: Session, state: State) -> Iterator[Condition]:
     for proxy in state.desired.proxies:
         view = state.observed.proxies[proxy.host]
         if proxy.files and proxy.host in deployment.proxies.recorded and isinstance(view, Unreachable):
-            text = tr(
+            fact = tr(
                 "{host}: the proxy was not checked, because its host cannot be reached ({reason})",
                 host=proxy.host,
                 reason=view.reason,
             )
-            yield Condition("deployment", PROXIES_WORK, "unknown", text)
+            yield Condition("deployment", _WORKS, "unknown", "proxy-unchecked", fact)
 
 
 async def _silent_nodes(

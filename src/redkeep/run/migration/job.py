@@ -12,6 +12,7 @@ from redkeep.messages.text import advised
 from redkeep.model.advice import Run
 from redkeep.model.checkup import MigrationStatus
 from redkeep.model.events import Progress
+from redkeep.model.health import Advice
 from redkeep.planning.derive import State
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.run.jobs.job import Job
@@ -25,7 +26,7 @@ async def with_first_step(deployment: Session, state: State, status: MigrationSt
     """While the copy is not complete, the next step is to complete it, and not the cut-over."""
     line = await _first_step_line(deployment, state)
     if status.state == "following" and not status.choices and (command := advised(line)):
-        return replace(status, next=command, choices=line)
+        return replace(status, next=command, choices=(Advice(line),))
     return replace(status, progress=line)
 
 

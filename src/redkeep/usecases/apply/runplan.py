@@ -10,7 +10,6 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.health import NO_FULL_SYNC
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Unreachable
 from redkeep.model.transfer import RateMeter
@@ -183,7 +182,7 @@ async def wait_for_checks(
         # A server that did not answer got no steps, so plan again once it does.
         if (ready and not silent_servers(state)) or time.monotonic() > moved + _READY_SECONDS:
             return state, Plan(), checks
-        if not announced and not ready and not any(c.name == NO_FULL_SYNC for c in checks):
+        if not announced and not ready and not any(c.kind == "full-sync" for c in checks):
             announced = [c.name for c in checks if not c.ok]
             emit(
                 Note(

@@ -18,7 +18,6 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import MATCHES_FILE
 from redkeep.model.plan import Plan
 from redkeep.model.updates import Fix, Updates
 from redkeep.model.values import Value
@@ -134,7 +133,7 @@ async def _require_healthy(deployment: Session, state: State) -> None:
     is_upgrading = any(awaits_engine(desired, observed, node) for node in desired.nodes)
     is_installed = all(desired.hosts[node.host].engine for node in desired.nodes)
     continues = is_upgrading and is_installed and not deployment.edit.waits
-    if problems := [p for p in health.problems if not (continues and p.name == MATCHES_FILE)]:
+    if problems := [p for p in health.problems if not (continues and p.kind in ("drift", "drift-unknown"))]:
         raise RefusedError(
             tr("an update needs a deployment that is ok. {problem}", problem=problems[0].text),
             where=str(deployment.file),

@@ -3,11 +3,11 @@
 
 const OVERVIEW_WORDS = {
   en: { servers: "Servers", sentinels: "Sentinels", backup: "Backup", answer: (up, all) => `${up} of ${all} answer`,
-        none: "None", unverified: "None verified yet", old: (age) => `${age} old`, writes: (age) => `writes stored until ${age} ago`,
+        unknown: "Unknown", none: "None", unverified: "None verified yet", old: (age) => `${age} old`, writes: (age) => `writes stored until ${age} ago`,
         seen: (age) => `seen in the store ${age} ago`, stale: (time) => `Out of date: as of ${time}.`,
         roles: { primary: "primary", replica: "replica", sentinel: "Sentinel", unreachable: "no answer", syncing: "syncing", down: "no link" } },
   zh: { servers: "数据节点", sentinels: "哨兵", backup: "备份", answer: (up, all) => `${up}/${all} 在线`,
-        none: "未配置", unverified: "尚无通过验证的备份", old: (age) => `${age}前`, writes: (age) => `写入已备份到 ${age}前`,
+        unknown: "未知", none: "未配置", unverified: "尚无通过验证的备份", old: (age) => `${age}前`, writes: (age) => `写入已备份到 ${age}前`,
         seen: (age) => `${age}前确认仍在存储中`, stale: (time) => `数据已过时：采集于 ${time}。`,
         roles: { primary: "主节点", replica: "副本", sentinel: "哨兵", unreachable: "无响应", syncing: "同步中", down: "复制中断" } },
 };
@@ -43,6 +43,7 @@ function showOverview() {
 
 // Returns the value, its class, and the lines below it.
 function backupFact(backup, words) {
+  if (backup?.snapshot_known === false) return [words.unknown, "weak", []];
   if (!backup?.snapshot) return [backup ? words.unverified : words.none, "weak", []];
   const age = (time) => span(state.looked - time);
   const notes = [backup.writes && words.writes(age(backup.writes)), backup.looked && words.seen(age(backup.looked))];
