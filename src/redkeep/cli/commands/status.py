@@ -102,7 +102,7 @@ def _preview(name: str, nodes: Sequence[NodeStatus], pending: Sequence[str]) -> 
 
 
 def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
-    """While hosts are off, the least important parts take shorter forms until the text has at most ``room`` lines."""
+    """While hosts are off, each part takes its longest form that still fits into ``room`` lines."""
     losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.stores_writes))
     if all(n.link == "not started" for n in result.nodes):
         text = tr(
@@ -142,11 +142,15 @@ def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
         rest = (part[0] for part in (reasons, nodes, proxies, backup, running, notes, ending, kept))
         return joined(gap[0], filter(None, [head, *rest]))
 
-    for part in (
-        (kept, gap, running, proxies, nodes, *effects, reasons, notes, *reversed(causes)) if off else ()
-    ):
-        while len(part) > 1 and len(translated(whole()).splitlines()) > room:
-            del part[0]
+    if off:
+        by_importance = (*causes, notes, reasons, *effects, nodes, proxies, running, kept, gap)
+        longer = [part[:-1] for part in by_importance]
+        for part in by_importance:
+            del part[:-1]
+        for part, forms in zip(by_importance, longer, strict=True):
+            part[:0] = forms
+            while len(part) > 1 and len(translated(whole()).splitlines()) > room:
+                del part[0]
     return whole()
 
 
