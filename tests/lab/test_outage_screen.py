@@ -46,3 +46,6 @@ def test_status_fits_the_screen_while_hosts_are_off(fresh_lab, tmp_path, mode):
         if left == 1:
             assert english.index("redkeep promote") < english.index("--lost")
             assert ("End the outage" in english) == (mode != "cluster")
+            refusal = site.run("promote", site.status()["next_argv"][2])
+            assert (refusal.status, "this apply" in refusal.stderr) == (4, False)
+            assert ("stays down" in refusal.stderr) == (mode == "cluster")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import Command, listed
 from redkeep.model.kept import KeptCopy
@@ -51,11 +51,6 @@ def loss_notices(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> 
 
 def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
     first, with_files = copies[0], [copy for copy in copies if copy.files and copy.after_fork != "no"]
-    nodes = listed((copy.node for copy in copies), 3)
-    why = (
-        cause(first) if len(copies) == 1 else tr("{count} records on {nodes}", count=len(copies), nodes=nodes)
-    )
-    what = f"{missing_writes(copies)}: {why}"
     shown = with_files or [copy for copy in copies if copy.problem]
     places = [f"{copy.host}:{copy.path}" for copy in shown[:_MAX_PLACES]]
     places += [tr("and {count} more", count=len(shown) - _MAX_PLACES)] if len(shown) > _MAX_PLACES else []
@@ -78,7 +73,30 @@ def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
             command = Run("backup list")
         elif len(copies) > 1:
             advice, command = tr("To list the records:"), Run("kept list")
-    return LossNotice(tuple(copies), what, files, tuple(places), advice, command)
+    return LossNotice(tuple(copies), _what(copies), files, tuple(places), advice, command)
+
+
+def _what(copies: Sequence[KeptCopy]) -> str:
+    """A replica accepts no writes. Its record has no period, and only says that a loss could not be ruled out."""
+    replicas = [copy for copy in copies if copy.reason == "replica" and not (copy.since or copy.problem)]
+    parts = []
+    if others := [copy for copy in copies if copy not in replicas]:
+        nodes = listed((copy.node for copy in others), 3)
+        why = (
+            cause(others[0])
+            if len(others) == 1
+            else tr("{count} records on {nodes}", count=len(others), nodes=nodes)
+        )
+        parts.append(f"{missing_writes(others)}: {why}")
+    if replicas:
+        nodes = listed((copy.node for copy in replicas), 3)
+        parts.append(
+            tr(
+                "whether {nodes} had more writes than the primary before a full sync is not known",
+                nodes=nodes,
+            )
+        )
+    return joined("; ", parts)
 
 
 def no_files(copies: Sequence[KeptCopy]) -> str:

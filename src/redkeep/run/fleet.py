@@ -152,7 +152,8 @@ class Fleet:
             next=answered[0].next
             if answered
             else tr(
-                "check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh"
+                "check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh. "
+                "If the hosts are off, start them"
             ),
         )
 

@@ -28,6 +28,7 @@ from redkeep.planning.recovery import (
     failed_primary,
     has_copy,
     lacks_majority,
+    outage_after_promotion,
     promotion_cost,
     promotions,
     unconfirmed_primary,
@@ -194,6 +195,7 @@ async def _without_majority(
     costs = [promotion_cost(observed, n, name) for name, n in successors.items()]
     replicas = [n for n in successors.values() if not is_primary(observed, n)]
     costs += (await newer_in_store(look, deployment, state, replicas)).values()
+    costs += filter(None, [outage_after_promotion(desired, observed, new)])
     risk = RefusedError(
         tr(
             "{hosts} cannot be reached, so there is no majority. If they still run, they keep a second primary, and "
@@ -248,5 +250,6 @@ def _question(
     if not has_copy(observed.views[new.name]):
         cost = tr("{new} has no copy of the data. All keys of this shard are then missing", new=new.name)
         return Approval("risk", text, joined(". ", [cost, *newer]))
-    cost = joined(". ", [promotion_cost(observed, new, old.name), *newer])
+    rest = outage_after_promotion(desired, observed, new)
+    cost = joined(". ", filter(None, [promotion_cost(observed, new, old.name), *newer, rest]))
     return question(text, cost, applications=change_of_primary(desired, old.name, new.name))

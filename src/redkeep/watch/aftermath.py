@@ -62,6 +62,12 @@ def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
                     end=shown[1],
                 )
             )
+        elif copy.get("reason") == "replica":  # see ``_what`` in model/lossnotices.py
+            text = texts.tr(
+                "{node}: it is not known whether this replica had more writes than its primary before a full sync.",
+                node=copy["node"],
+            )
+            lines.append(text)
         elif copy["until"]:
             lines.append(
                 texts.tr("{node}: writes before {end} may be missing.", node=copy["node"], end=shown[0])

@@ -20,7 +20,7 @@ from redkeep.watch.incidents import Incident, IncidentEvent, Outage
 from redkeep.watch.outagecause import outage_cause
 from redkeep.watch.probe import SERVER_SILENT, Probe
 
-#: Maximum number of server log events in a message, and in an incident on the status page.
+#: Maximum number of server log events in an incident on the status page.
 _LOG_LINES = 8
 #: Seconds without writes after which a failover is no longer expected. Sentinels wait for 30 s by default.
 _FAILOVER_OVERDUE_S = 60.0
@@ -162,7 +162,8 @@ class Texts:
                 ended=clock_time(incident.ended or now()),
                 advice=advice,
             )
-            text += "".join(f"\n{clock_time(at)} {line}" for at, line in self._log(incident))
+            if incident.log:
+                text += "\n" + self.tr("What the servers logged: {command}", command=Run("log"))
         return self.titled(name, title), text
 
     def not_delivered(self, recipient: str, reason: str) -> tuple[str, str]:

@@ -109,6 +109,15 @@ def test_records_of_one_night_share_a_notice(in_shanghai):
     )
 
 
+def test_the_record_of_a_replica_does_not_put_all_earlier_writes_in_doubt():
+    replica = KeptCopy("a", 1, "/kept/1", "replica", None, 1772331345)
+    primary = KeptCopy("b", 1, "/kept/1", "former-primary", 1772331300, 1772331350)
+    assert "may be missing" not in loss_notices([replica])[0].what
+    (both,) = loss_notices([replica, primary])
+    assert both.what.startswith("writes between")
+    assert "a:1 had more writes" in both.what
+
+
 def test_a_copy_holds_no_lost_write_only_if_that_is_known():
     fork = Position("a", 100)
     copy = KeptCopy(

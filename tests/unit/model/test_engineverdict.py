@@ -81,6 +81,8 @@ async def test_plan_and_check_agree(
         for planned, checked in zip(flaw_findings(option), warnings, strict=True):
             assert planned.evidence.partition(": ")[2] == checked.evidence.partition(": ")[2]
             assert planned.fix in checked.fix
+        for repeated in flaw_findings(option, runs_already=True):
+            assert ("CVE-" in repeated.evidence) == any(flaw.pre_auth for flaw in option.flaws)
         if not program.is_known:
             assert "unknown" in drafts[0].evidence
             assert drafts[0].evidence in option.doubts

@@ -85,6 +85,12 @@ def test_a_fact_is_never_cut_even_if_an_earlier_release_has_no_fields() -> None:
         assert next_step(ENGLISH, HealthReport.of_status(status("redkeep apply", each))).cause == fact
 
 
+def test_a_recovery_message_names_the_log_and_does_not_quote_it() -> None:
+    incident = Incident(1, 9, [Outage(0, 1, "a:1")], log=[(2, "a:1", "began a full sync")])
+    _, text = ENGLISH.message("shop", incident, "recovered", "Nothing to do.")
+    assert text.splitlines()[1:] == ["What the servers logged: redkeep log"]
+
+
 def test_failed_status_gives_the_advice_of_its_error() -> None:
     step = next_step(ENGLISH, HealthReport.unknown("redkeep status failed: no host", "check the network"))
     assert (step.cause, step.command) == ("redkeep status failed: no host\ncheck the network", "")

@@ -194,3 +194,8 @@ def shell_loop(nodes: Sequence[Node], body: str) -> tuple[Command, ...]:
     """Returns a shell loop that runs ``body`` with ``$n`` set to each node's address."""
     addresses = " ".join(shlex.quote(str(n.address)) for n in nodes)
     return (Command(f"for n in {addresses}; do {body}; done"),) if nodes else ()
+
+
+def largest_files(folder: str) -> str:
+    """Searches the folder's whole file system, because other programs fill a disk more often than a server does."""
+    return f'du -xah "$(df --output=target {shlex.quote(folder)} | tail -n 1)" 2>/dev/null | sort -h | tail -n 20'

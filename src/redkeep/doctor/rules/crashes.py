@@ -68,6 +68,13 @@ def _crash_fix(checkup: Checkup, node: Node, death: LogEvent) -> tuple[str, ...]
         )
     if "with-host" in death.circumstances:
         return (tr("ask the host's provider or its console why the host failed"),)
+    if death.kind == "vanished":  # nothing has recorded a signal
+        return (
+            tr(
+                "a power cut leaves no record, so first see whether its host has restarted. If not, a program has killed it:"
+            ),
+            on_host(checkup, node, "uptime -s; dmesg -T | grep -i 'killed process' | tail"),
+        )
     if death.kind != "crashed":
         return (
             tr(

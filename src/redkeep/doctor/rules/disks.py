@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
-from redkeep.doctor.rulehelpers.commands import set_and_save
+from redkeep.doctor.rulehelpers.commands import largest_files, set_and_save
 from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.usagetexts import short_time
 from redkeep.messages import tr
@@ -43,7 +42,7 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
                             "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
                             "nodes.conf). The largest files:"
                         ),
-                        Command(f"du -xah {shlex.quote(disk.folder)} | sort -h | tail"),
+                        Command(largest_files(disk.folder)),
                     ),
                 )
 

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now, snapshot_caveat
+from redkeep.doctor.rulehelpers.commands import cli, largest_files, on_host, set_now, snapshot_caveat
 from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.startfailures import (
     DEFAULT_DATA_DIR,
@@ -217,7 +217,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         )
         command = (
             f"find {path} '(' -name 'temp-*.rdb' -o -name 'temp-rewriteaof-*.aof' ')' -mmin +60 -delete; "
-            f"du -xah {path} | sort -h | tail"
+            + largest_files(folder)
         )
     else:
         return _unknown_reason_fix(checkup, node, folder, save)

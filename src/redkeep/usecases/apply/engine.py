@@ -14,6 +14,7 @@ from redkeep.install import choice, condaforge, rclone
 from redkeep.install.choice import Situation
 from redkeep.install.installation import is_requested, other_sources_hint
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import EngineRequest
 from redkeep.model.finding import Finding
@@ -214,16 +215,22 @@ async def engine_findings(deployment: Session, state: State, plan: Plan) -> list
         ]
     running = {str(view.engine) for view in state.observed.views.values()}
     if str(option.engine) not in running or any(step.action == "install-engine" for step in plan):
-        findings += flaw_findings(option)
+        findings += flaw_findings(option, runs_already=str(option.engine) in running)
     return findings + await _rclone_findings(deployment, state)
 
 
-def flaw_findings(option: Option) -> list[Finding]:
+def flaw_findings(option: Option, *, runs_already: bool = False) -> list[Finding]:
     """Returns the warnings that ``check`` gives as ``version-end-of-life`` once the servers run."""
     findings = {}
     for verdict in (verdict for verdict in option.verdicts if verdict.problems):
         evidence, fix = f"{verdict.engine.name}: {verdict.problems}", verdict.advice
-        if obstacle := option.build_obstacle:
+        # The first plan has listed the flaws. Only one that needs no password is repeated for each added host.
+        if runs_already and verdict.flaws and not any(flaw.pre_auth for flaw in verdict.flaws):
+            evidence = tr(
+                "{engine}, which the deployment runs already, has known flaws", engine=verdict.engine.name
+            )
+            fix = tr("to list them: {check}", check=Run("check"))
+        elif obstacle := option.build_obstacle:
             fix = tr("{advice}. First make a build possible: {step}", advice=fix, step=obstacle.next)
         findings[evidence] = Finding(
             "preflight-engine-flaw", "warning", tr("engine"), evidence, tr("this deployment exposes it"), fix

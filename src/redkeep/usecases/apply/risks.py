@@ -66,5 +66,5 @@ def _advice(spec: Spec, name: RiskName, risk: RefusedError) -> str:
         return risk.next
     accept = tr("to accept this risk, write {line}", line=spec.line_to_accept(name))
     if name in ("eviction", "lost-writes", "older-file"):
-        accept += tr(", and remove that name after this apply")
+        accept += tr(", and remove that name afterwards")
     return joined("; ", filter(None, (risk.next, accept)))
