@@ -96,8 +96,10 @@ def run_timers(site: Site, *hosts: str) -> set[str]:
         site.lab.exec(host, f"rm -rf {scheduled} {BASE}/backup/done-*")
     # The store cannot tell: retention deletes the snapshot at once if the same hour has a later backup.
     printed = {
-        host: site.lab.exec(host, f"{BASE}/bin/backup due", timeout=600, check=False).stdout for host in hosts
+        host: site.lab.exec(host, f"{BASE}/bin/backup due 2>&1", timeout=600, check=False).stdout
+        for host in hosts
     }
+    print(printed)
     for host in hosts:
         site.lab.exec(host, "systemctl start redkeep-shop-backup.timer")
     return {host for host in hosts if '"kind": "timer"' in printed[host]}

@@ -36,6 +36,8 @@ def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp
             f"shop: test message from {h}" for h in ("a11", "a13")
         ]
 
+        assert "Alerts: a12 could not send" in site.run("status").ok().text
+
         lab.shut_down("a11")
         (alert,) = shop.look()
         assert "took over from a11:6379\nthe host a11 does not answer" in alert
@@ -92,6 +94,8 @@ def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):
         ]
         site.run("plan", "--check").ok()
 
+        site.run("watch", "--test").ok()
+        assert len(shop.news()) == 1
         shop.receiver.beats.clear()
         assert shop.look() == []
         assert f"/beat/{TOKEN}" in shop.receiver.beats

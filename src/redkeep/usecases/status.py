@@ -21,6 +21,7 @@ from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.updates import Updates
 from redkeep.model.values import Value
+from redkeep.planning.alertstatus import AlertStatus
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import unreachable_proxy_notes
@@ -123,6 +124,8 @@ class Status(Value):
     #: fixes, restarts and reboots that are due; they do not change ``state``
     updates: Updates | None = None
     running_backups: tuple[RunningBackup, ...] = ()
+    #: None if Redkeep did not create the deployment
+    alerts: AlertStatus | None = None
 
 
 async def status(
@@ -224,6 +227,7 @@ async def status(
             health.next,
             known_updates(deployment, state, software),
             assessment.running_backups,
+            AlertStatus.of_hosts(desired, observed),
         )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
@@ -55,6 +56,12 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
             tr("the deployment file has no address for messages"),
             where=str(file),
             next=tr("add the key `alerts` to the file"),
+        )
+    if spec.hosts_alert and not all(os.environ.get(to.env) for to in spec.alerts.to):
+        raise RefusedError(
+            tr("the hosts do not report so short a pause, and the watch needs the variables of alerts.to"),
+            where=str(file),
+            next=tr("{watch} sends a test message, and pauses nothing", watch=Run("watch", "--test")),
         )
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await begin_change(deployment, "drill")

@@ -126,7 +126,10 @@ def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
     nodes = [_table(rows, result.nodes, result.mode) for rows in (result.nodes, reachable) if rows]
     nodes.append(roles and wrapped(tr("On the other hosts: {nodes}", nodes=roles), "", "  "))
     proxies = [_proxy_table(result), ""]
-    backup = [_backup_line(result.backup, spec)]
+    backup = [
+        _backup_line(result.backup, spec)
+        + ("\n" + wrapped(result.alerts.line, "", "  ") if result.alerts else "")
+    ]
     running = [_section(tr("A backup is running:\n"), [each.text for each in result.running_backups]), ""]
     notes = [_section(tr("Suggestions:\n"), result.suggestions)]
     if result.suggestions:

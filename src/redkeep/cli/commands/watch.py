@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -131,13 +132,17 @@ def watch(
         out_json(run(lambda approve, emit: learn_fixes(spec, file, approve)))
         return 0
     if test:
-        from redkeep.watch.notify import send_test
+        from redkeep.watch.notify import send_test, urls
 
-        run(
-            lambda approve, emit: send_test(
-                spec.name, Alerts.of(spec), lambda name: out(tr("Sent to {name}.", name=name))
-            )
-        )
+        def sent(name: str) -> None:
+            out(tr("Sent to {name}.", name=name))
+
+        if spec.hosts_alert and not urls(Alerts.of(spec)):
+            from redkeep.watch.hosts.retest import send_from_hosts
+
+            run(lambda approve, emit: send_from_hosts(spec, file, approve, sent))
+        else:
+            run(lambda approve, emit: send_test(spec.name, Alerts.of(spec), sent))
         return 0
     unmanaged = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
     if prometheus:
@@ -226,6 +231,14 @@ def _unmanaged_deployment(target: str, spec: Spec, file: Path, access: Access) -
 
 
 def _warn_without_alerts(deployment: WatchedDeployment, target: str) -> None:
+    unset = [name for name in deployment.alerts.to if not os.environ.get(name)]
+    if unset and deployment.alerts.from_hosts:
+        out(
+            tr(
+                "{variables} is not set here, so only the hosts send those alerts.",
+                variables=", ".join(unset),
+            )
+        )
     if not deployment.alerts.to:
         hint = (
             tr("Set {variable} to an Apprise URL", variable=ALERTS_VARIABLE)
