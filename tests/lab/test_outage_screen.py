@@ -14,7 +14,11 @@ from .site import Site
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 
 HOSTS = ["a11", "a12", "a13"]
-FILE = "engine: {source: package}\nclients: public\ntls: false\naccept_risk: true\nbackup: {to: /srv/backups, every: 1h}"
+FILE = """engine: {source: package}
+clients: public
+tls: false
+accept_risk: [clear-text]
+backup: {to: /srv/backups, every: 1h}"""
 MODES = {"cluster": "failover: fast", "sentinel": "failover: fast", "standalone": "replicas: 2"}
 
 
