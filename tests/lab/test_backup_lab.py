@@ -47,7 +47,7 @@ def s3_server(lab: Lab, folder: Path) -> Iterator[None]:
         ":9000",
         str(folder / "store"),
     ]
-    server = lab.popen([downloaded("rclone"), *serve])
+    server = lab.popen([downloaded("rclone"), *serve, "--log-file", str(folder / "store.log")])
     try:
         yield
     finally:

@@ -24,7 +24,7 @@ from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.growth.forms import is_frozen, starts_plain
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
-from redkeep.planning.hostfiles.alerts import alerts_settings
+from redkeep.planning.hostfiles.alerts import LookSettings, alerts_settings
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
@@ -204,8 +204,19 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         section = backup.model_dump_json(exclude_defaults=True)
         files.append(RemoteFile(layout.backup_section, f"{section}\n".encode(), 0o600))
     if inputs.spec.hosts_alert:
+        look = LookSettings(
+            inputs.spec,
+            layout,
+            inputs.identity.id,
+            inputs.membership.placement.nodes,
+            inputs.all_addresses,
+            inputs.secrets.watch,
+            cli=installed.cli if installed else None,
+            tls=inputs.tls,
+            systemd=inputs.systemd,
+        )
         files.append(RemoteFile(layout.alerts_script, script("alerts").encode(), 0o755))
-        files.append(RemoteFile(layout.alerts_settings, alerts_settings(inputs, name).encode(), 0o600))
+        files.append(RemoteFile(layout.alerts_settings, alerts_settings(look, name).encode(), 0o600))
     if not inputs.systemd:
         files.append(RemoteFile(layout.supervise, script("supervise").encode(), 0o755))
     else:

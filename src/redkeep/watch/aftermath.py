@@ -47,46 +47,40 @@ def kept_message(texts: Texts, copies: Sequence[Copy]) -> tuple[str, str]:
     return texts.tr("some writes may be missing"), kept_lines(texts, copies)
 
 
+def kept_fact(texts: Texts, copy: Copy) -> str:
+    times, node = [at for key in ("from", "until") if (at := _time(copy, key))], copy["node"]
+    shown = [f"{datetime.fromtimestamp(at):%m-%d %H:%M:%S}" for at in sorted(times)]
+    if len(times) == 2:
+        return texts.tr(
+            "{node}: writes between {start} and {end} may be missing.",
+            node=node,
+            start=shown[0],
+            end=shown[1],
+        )
+    if copy.get("reason") == "replica":  # see ``_what`` in model/lossnotices.py
+        return texts.tr(
+            "{node}: it is not known whether this replica had more writes than its primary before a full sync.",
+            node=node,
+        )
+    if copy["until"]:
+        return texts.tr("{node}: writes before {end} may be missing.", node=node, end=shown[0])
+    return texts.tr("{node}: writes of an unknown time may be missing.", node=node)
+
+
+def kept_advice(texts: Texts, copy: Copy) -> str:
+    if copy["files"]:
+        return texts.tr(
+            "The old files are kept. To see the keys that differ: {kept_show}",
+            kept_show=Run("kept show", copy["id"]),
+        )
+    return texts.tr("No old files were found. To see the record: {kept_list}", kept_list=Run("kept list"))
+
+
 def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
     """Says which writes may be missing, and gives the command that shows them."""
-    lines = []
-    for copy in copies[-_MAX_COPIES:]:
-        times = [at for key in ("from", "until") if (at := _time(copy, key))]
-        shown = [f"{datetime.fromtimestamp(at):%m-%d %H:%M:%S}" for at in sorted(times)]
-        if len(times) == 2:
-            lines.append(
-                texts.tr(
-                    "{node}: writes between {start} and {end} may be missing.",
-                    node=copy["node"],
-                    start=shown[0],
-                    end=shown[1],
-                )
-            )
-        elif copy.get("reason") == "replica":  # see ``_what`` in model/lossnotices.py
-            text = texts.tr(
-                "{node}: it is not known whether this replica had more writes than its primary before a full sync.",
-                node=copy["node"],
-            )
-            lines.append(text)
-        elif copy["until"]:
-            lines.append(
-                texts.tr("{node}: writes before {end} may be missing.", node=copy["node"], end=shown[0])
-            )
-        else:
-            lines.append(texts.tr("{node}: writes of an unknown time may be missing.", node=copy["node"]))
-        if copy["files"]:
-            lines.append(
-                texts.tr(
-                    "The old files are kept. To see the keys that differ: {kept_show}",
-                    kept_show=Run("kept show", copy["id"]),
-                )
-            )
-        else:
-            lines.append(
-                texts.tr(
-                    "No old files were found. To see the record: {kept_list}", kept_list=Run("kept list")
-                )
-            )
+    lines = [
+        line for copy in copies[-_MAX_COPIES:] for line in (kept_fact(texts, copy), kept_advice(texts, copy))
+    ]
     if len(copies) > _MAX_COPIES:
         lines.append(
             texts.tr(

@@ -9,7 +9,7 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
 from redkeep.watch import clock, history
-from redkeep.watch.aftermath import kept_lines
+from redkeep.watch.aftermath import kept_advice, kept_fact
 from redkeep.watch.checkups import HealthReport
 from redkeep.watch.connections import run_probes
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
@@ -74,9 +74,9 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
             }
         )
     for copy in health.kept:
-        text, _, kept_advice = kept_lines(texts, [copy]).partition("\n")
+        text, step = kept_fact(texts, copy), kept_advice(texts, copy)
         text = text.removeprefix(f"{copy['node']}: ")
-        findings.append({"severity": "warning", "subject": copy["node"], "text": text, "next": kept_advice})
+        findings.append({"severity": "warning", "subject": copy["node"], "text": text, "next": step})
     has_history = history.database_path(file, name).exists()
     incidents, _ = history.read(file, name, clock.now() - 86400) if has_history else ([], [])
     return WatchStatus(state, sentence, findings, [incident_json(incident) for incident in incidents])

@@ -6,8 +6,8 @@ FIRST_BACKUP_SECONDS=3600 MAX_WRITES_AGE=600
 HEARSAY_SECONDS=960
 # After a pause, the backup timers get this time to catch up.
 CATCH_UP_SECONDS=600
-# A lost backup is trouble for at least this time, even if the hosts have taken a new one at once.
-LOSS_SECONDS=180
+# A loss of this age is reported once, even if the hosts have taken a new backup at once.
+LOSS_SECONDS=900
 
 # look_at_disks LINES: a disk is nearly full below a tenth of its size, or without room for a snapshot.
 look_at_disks() {
@@ -46,7 +46,8 @@ look_at_backups() {
     read_time "$folder/proved"
     proved=$VALUE
     read_time "$folder/lost"
-    if [ "$VALUE" -gt "$proved" ] || [ $((NOW - VALUE)) -lt $LOSS_SECONDS ]; then
+    if [[ $SEEN == *backup-lost* ]]; then : >"$WORK/loss-seen"; fi
+    if [ "$VALUE" -gt "$proved" ] || [[ $folder/lost -nt $WORK/loss-seen && $((NOW - VALUE)) -lt $LOSS_SECONDS ]]; then
         echo "backup-lost - $VALUE"
         repeat_line backup-overdue -
         return

@@ -20,6 +20,7 @@
 #   times     the time of the last look, and that of the first one after a pause
 #   planned   the primaries after the last command
 #   held      since when which news waits for the end of a planned change
+#   loss-seen its time is that of the last look after a lost backup was passed on
 #   done      exists unless deliver.py has work left
 # SC2153: the settings file assigns these variables.
 # shellcheck disable=SC2153

@@ -7,17 +7,18 @@ from __future__ import annotations
 
 import itertools
 import shlex
+from collections.abc import Sequence
+from dataclasses import field
 from functools import cache
-from typing import TYPE_CHECKING
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, key_slot
+from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import PROBE, WATCH
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.layout import Layout
-
-if TYPE_CHECKING:
-    from redkeep.planning.compose import ComposeInputs
-    from redkeep.planning.placing.placement import PlacedNode
+from redkeep.planning.placing.addresses import AddressPlan
+from redkeep.planning.placing.placement import PlacedNode
 
 #: A full sync can fill a thin link, and a TLS handshake then takes seconds.
 _QUERY_SECONDS = 6
@@ -25,39 +26,52 @@ _QUERY_SECONDS = 6
 _SLOTS_PER_KEY = 64
 
 
+class LookSettings(Value):
+    spec: Spec
+    layout: Layout
+    deployment_id: str
+    nodes: Sequence[PlacedNode]
+    addresses: AddressPlan
+    #: of the user ``watch``
+    password: str = field(repr=False)
+    cli: str | None
+    tls: bool
+    systemd: bool
+
+
 def work_folder(layout: Layout, *, systemd: bool) -> str:
     return f"/run/redkeep-{layout.name}-alerts" if systemd else f"{layout.base}/alerts/work"
 
 
-def alerts_settings(inputs: ComposeInputs, host: str) -> str:
+def alerts_settings(settings: LookSettings, host: str) -> str:
     """The text contains a password. ``watch/hosts/settings.py`` reads it too."""
-    spec, layout, installed = inputs.spec, inputs.layout, inputs.installed.get(host)
-    nodes = sorted(inputs.membership.placement.nodes, key=lambda node: (node.host != host, node.name))
+    spec, layout = settings.spec, settings.layout
+    nodes = sorted(settings.nodes, key=lambda node: (node.host != host, node.name))
     return shell_variables(
         {
             "NAME": spec.name,
-            "ID": inputs.identity.id,
+            "ID": settings.deployment_id,
             "MODE": spec.mode,
             "HOST": host,
-            "NODES": " ".join(_node_word(inputs, node, host) for node in nodes),
+            "NODES": " ".join(_node_word(settings, node, host) for node in nodes),
             "PROBE_KEYS": _probe_keys() if spec.mode == "cluster" else "",
             # These two have the names that lib/client.sh reads.
             "GATE_USER": WATCH,
-            "GATE_PASSWORD": inputs.secrets.watch,
-            "CLI": (installed and installed.cli) or "",
-            "TLS_CA": layout.ca if inputs.tls else "",
+            "GATE_PASSWORD": settings.password,
+            "CLI": settings.cli or "",
+            "TLS_CA": layout.ca if settings.tls else "",
             "QUERY_SECONDS": _QUERY_SECONDS,
             "SERVICE_USER": layout.user,
-            "BACKUP_EVERY": (inputs.systemd and spec.backup and spec.backup.every) or 0,
-            "WORK": work_folder(layout, systemd=inputs.systemd),
+            "BACKUP_EVERY": (settings.systemd and spec.backup and spec.backup.every) or 0,
+            "WORK": work_folder(layout, systemd=settings.systemd),
         }
     )
 
 
-def _node_word(inputs: ComposeInputs, node: PlacedNode, host: str) -> str:
+def _node_word(settings: LookSettings, node: PlacedNode, host: str) -> str:
     """Returns NAME=SHARD=ADDRESS=|ALIAS|...|. The shard is "-" for a Sentinel, and 0 without a Cluster."""
-    addresses = inputs.all_addresses[node.host]
-    shard = "-" if node.kind == "sentinel" else (node.shard or 0) + (inputs.spec.mode == "cluster")
+    addresses = settings.addresses[node.host]
+    shard = "-" if node.kind == "sentinel" else (node.shard or 0) + (settings.spec.mode == "cluster")
     address = "127.0.0.1" if node.host == host else addresses.announce
     names = sorted({addresses.announce, addresses.client_announce} - {""})
     aliases = "".join(f"|{name},{port}" for name in names for port in node.ports)

@@ -11,10 +11,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from redkeep.errors import DamagedRecord, RedkeepError, UsageError
+from redkeep.errors import DamagedRecord, EngineError, RedkeepError, UsageError
 from redkeep.hostscripts import script
 from redkeep.install import runtime
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.planning.derive import State
@@ -137,6 +138,13 @@ async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
 
 async def _install_sender(deployment: Session, state: State, name: str, emit: Emit) -> None:
     host, path = deployment.fleet.hosts[name], deployment.layout.alerts_python
+    installed = state.observation.installed.get(name)
+    if state.tls.on and installed and not installed.cli:
+        raise EngineError(
+            tr("with TLS, a host needs {cli} to look at the servers", cli=installed.engine.cli),
+            where=name,
+            next=tr("put it beside {server}, then run {apply}", server=installed.server, apply=Run("apply")),
+        )
     found = await runtime.install_with(
         _LIBRARIES, host, state.observed.facts[name], lambda text: emit(Note(text))
     )
