@@ -174,7 +174,8 @@ def test_backups_by_sftp_go_only_to_the_host_whose_key_is_known(
     login = f"root@{lab['a12'].private}"
     engine = "engine: {flavor: valkey, source: bundled}\naccept_risk: true\n"
     site.write(f"mode: standalone\n{engine}backup: {{to: 'sftp:{login}:/srv/copies'}}\n", only=["a11"])
-    site.apply()
+    applied = site.run("apply", "--yes")
+    assert (applied.status, "backups are not set up" in applied.text) == (1, True), applied.transcript
     key = lab.exec(
         "a11", "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub"
     ).stdout

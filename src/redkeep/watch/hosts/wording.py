@@ -30,7 +30,7 @@ def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Seq
     stops_writes = any(each.kind == "no-writes" for each in look)
     if not stops_writes and not is_recovery and any(each.kind == "failover" for each in begun):
         lines.append(texts.sentence(texts.tr("writes work")))
-    since = _time(min(each.since for each in news))
+    since = _time(min(each.since for each in (ended if is_recovery else begun)))
     if is_recovery:
         title = texts.tr("recovered. {summary}", summary=title)
         until = _time(max(each.ended for each in ended))
