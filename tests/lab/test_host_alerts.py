@@ -36,7 +36,7 @@ def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp
             f"shop: test message from {h}" for h in ("a11", "a13")
         ]
 
-        assert "Alerts: a12 could not send" in site.run("status").ok().text
+        assert "Alerts: a12 cannot send" in site.run("status").ok().text
 
         lab.shut_down("a11")
         (alert,) = shop.look()
@@ -77,13 +77,13 @@ def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):
         assert "alerts are not set up" in applied.text
 
         with at_terminal(site.run, "apply") as screen:
-            for name, value in (dict.fromkeys(CREDENTIALS, "mistyped") | shop.urls).items():
+            for name, value in (CREDENTIALS | {"AWS_SECRET_ACCESS_KEY": "mistyped"} | shop.urls).items():
                 screen.answer(rf"{name} \(Enter", value)
             assert screen.finish() == 1, screen.text
         assert TOKEN not in screen.text
         assert len(shop.news()) == 1
         with at_terminal(site.run, "apply") as screen:
-            for name, value in CREDENTIALS.items():
+            for name, value in (CREDENTIALS | {"AWS_ACCESS_KEY_ID": ""}).items():
                 screen.answer(rf"{name} \(Enter keeps", value)
             screen.answer("first backup now", "yes")
             screen.expect("is stored and verified.*redkeep backup key")

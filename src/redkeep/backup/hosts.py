@@ -31,7 +31,7 @@ from redkeep.run.backuphooks import owner_record
 from redkeep.run.preconditions import require_majority
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
-from redkeep.usecases.apply.services import exporting, not_set
+from redkeep.usecases.apply.services import how_to_give, not_set
 
 #: A store that does not answer delays ``apply`` by at most this number of seconds for each request.
 APPLY_TIMEOUT_S = 60.0
@@ -81,8 +81,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
     copy of the deployment file.
     """
     backup_spec = applied_settings(deployment)
-    credentials = {name: os.environ[name] for name in backup_spec.environment if os.environ.get(name)}
-    missing_variables = [name for name in backup_spec.environment if name not in credentials]
+    given = {name: os.environ[name] for name in backup_spec.environment if os.environ.get(name)}
     layout, names = deployment.layout, server_hosts(state)
     existing = await read_owner(deployment)
     if not existing:  # the other hosts might have one
@@ -95,15 +94,19 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         """Returns whether the host had another store or key."""
         host, facts = deployment.fleet.hosts[name], state.observed.hosts[name]
         assert isinstance(facts, HostFacts)
-        stored_credentials = await host.read(deployment.layout.backup_credentials)
-        new_credentials = settings_text({}, credentials).encode()
+        stored_credentials = await host.read(layout.backup_credentials)
+        keys = _access_keys(stored_credentials) | given
+        if stored_credentials is None and set(backup_spec.environment) - keys.keys():
+            keys = await _keys_of_other_hosts(deployment, state) | given
+        missing_variables = [each for each in backup_spec.environment if each not in keys]
+        new_credentials = settings_text(
+            {}, {each: keys.get(each, "") for each in backup_spec.environment}
+        ).encode()
         if missing_variables and stored_credentials is None:
-            new_credentials = await _keys_of_other_hosts(deployment, state)
-        if missing_variables and stored_credentials is None and not new_credentials:
             raise UsageError(
                 not_set(missing_variables[0]),
                 where=f"{deployment.file}: backup.environment",
-                next=exporting(missing_variables) + tr(", then try again"),
+                next=how_to_give(missing_variables),
             )
         program = await rclone.install(host, facts, lambda text: emit(Note(text)))
         settings = settings_file(deployment, state, name, owner, program)
@@ -114,7 +117,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
             settings,
             *timers,
         ]
-        if stored_credentials is None or not (missing_variables or stored_credentials):
+        if not missing_variables and not stored_credentials:
             files.append(RemoteFile(deployment.layout.backup_credentials, new_credentials, 0o600))
         changed = await differing(host, files)
         previous = changed and await host.read(layout.backup_settings)
@@ -173,18 +176,20 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
     return owner
 
 
-async def _keys_of_other_hosts(deployment: Session, state: State) -> bytes:
-    """Returns the access keys for a new host, or nothing. Root runs that file, so only the values are taken over."""
-    names, path = (
-        backup_section(deployment.spec, deployment.file).environment,
-        deployment.layout.backup_credentials,
-    )
+def _access_keys(content: bytes | None) -> dict[str, str]:
+    """Root runs a host's file of access keys, so only its values may go to another host."""
+    with contextlib.suppress(ValueError):
+        return dict(word.split("=", 1) for word in shlex.split((content or b"").decode()) if word != "export")
+    return {}
+
+
+async def _keys_of_other_hosts(deployment: Session, state: State) -> dict[str, str]:
+    path = deployment.layout.backup_credentials
     for host, facts in state.observed.facts.items():
-        with contextlib.suppress(RedkeepError, ValueError, KeyError):
-            if text := path in facts.existing_paths and await deployment.fleet.hosts[host].read(path):
-                values = dict(word.split("=", 1) for word in shlex.split(text.decode()) if word != "export")
-                return settings_text({}, {name: values[name] for name in names}).encode()
-    return b""
+        with contextlib.suppress(RedkeepError):
+            if path in facts.existing_paths:
+                return _access_keys(await deployment.fleet.hosts[host].read(path))
+    return {}
 
 
 async def _replace_credentials(deployment: Session, name: str, content: bytes, emit: Emit) -> None:

@@ -16,6 +16,7 @@ from redkeep.backup.timer import remove_timers_command
 from redkeep.errors import RedkeepError
 from redkeep.install import rclone, runtime
 from redkeep.messages import joined, tr
+from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import listed
 from redkeep.planning.derive import State
@@ -28,13 +29,19 @@ from redkeep.usecases.apply.services import Outcome, Secret, Service
 _SET_UP = "during apply: "
 
 
+def _any_host_has(state: State, path: str) -> bool:
+    return any(path in facts.existing_paths for facts in state.observed.facts.values())
+
+
+def _has_never_worked(deployment: Session, state: State) -> bool:
+    layout = deployment.layout
+    return _any_host_has(state, layout.backup_problem) and not _any_host_has(state, layout.backup_proved)
+
+
 async def _missing(deployment: Session, state: State) -> list[Secret]:
-    section, layout = deployment.spec.backup, deployment.layout
-    present = {path for facts in state.observed.facts.values() for path in facts.existing_paths}
-    has_keys = layout.backup_credentials in present
-    never_worked = layout.backup_problem in present and layout.backup_proved not in present
+    section, has_keys = deployment.spec.backup, _any_host_has(state, deployment.layout.backup_credentials)
     is_moving = any(change.key in ("backup.to", "backup.environment") for change in deployment.edit.changes)
-    if section is None or (has_keys and not (never_worked or is_moving)):
+    if section is None or (has_keys and not (_has_never_worked(deployment, state) or is_moving)):
         return []
     return [
         Secret(name, "backup.environment", has_keys)
@@ -91,6 +98,12 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         if not any(
             isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)
         ):
+            if backup_spec.environment:
+                error.next = tr(
+                    "{advice}. At a terminal, {apply} asks for the keys again",
+                    advice=error.next,
+                    apply=Run("apply").conditional,
+                )
             return Outcome("backups", errors=(error,))
         warning = tr(
             "warning  backups will fail on {host}: {what}. {next}",
@@ -101,11 +114,20 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         emit(Note(warning))
         return Outcome("backups")
     problem = shlex.quote(layout.backup_problem)
-    mended = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
-    had_settings = any(
-        layout.backup_settings in facts.existing_paths for facts in state.observed.facts.values()
+    had_failed = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
+    has_keys = any(map(os.environ.get, backup_spec.environment))
+    mended = _has_never_worked(deployment, state) and (had_failed.ok or has_keys)
+    if mended:  # the timers' runs have failed for the same reason
+        forget = f"rm -f {shlex.quote(layout.base)}/backup/problem-*"
+        await asyncio.gather(
+            *(deployment.fleet.hosts[name].run(forget, check=False) for name in server_hosts(state))
+        )
+    had_settings = _any_host_has(state, layout.backup_settings)
+    return Outcome(
+        "backups",
+        is_new=mended or not had_settings,
+        is_unused=len(catalog.own.backups) == len(catalog.backups),
     )
-    return Outcome("backups", is_new=mended.ok or not had_settings, is_unused=not catalog.backups)
 
 
 async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> None:

@@ -72,7 +72,7 @@ def _backups(planned: PlanReport) -> str:
 def _alerts(planned: PlanReport) -> str:
     alerts = planned.spec.alerts
     if alerts is None or not (alerts.to or alerts.heartbeat):
-        return tr("none; to get them, add the key alerts")
+        return tr("none; add alerts: {to: [{env: SHOP_ALERTS}], from: hosts}")
     if not alerts.from_hosts:
         return tr("only while a watch runs; to let the hosts send them, add from: hosts")
     names = [url.env for url in (*alerts.to, alerts.heartbeat) if url]

@@ -49,7 +49,7 @@ class AlertStatus(Value):
             return tr("Alerts: only while a watch runs; `from: hosts` needs none")
         if self.failing:
             return tr(
-                "Alerts: {hosts} could not send. To see why: {apply}",
+                "Alerts: {hosts} cannot send. To see why: {apply}",
                 hosts=listed(self.failing),
                 apply=Run("apply").conditional,
             )

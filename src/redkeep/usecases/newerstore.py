@@ -52,8 +52,9 @@ async def newer_in_store(
             lines[node.shard] = tr("The backup store cannot be read now, and might be newer")
         elif node.shard in stale:
             lines[node.shard] = tr(
-                "The backup store can be newer: it has the writes up to {stored}, and {node} is {known}. To use the "
-                "store, keep the applications stopped, and afterwards set all keys to that time: {restore}",
+                "The backup store can be newer: it has the writes up to {stored}, and {node} is {known}. But a copy "
+                "that kept up has later writes, which a restore drops. To use the store, keep the applications "
+                "stopped, and once most hosts answer or were replaced, set all keys to that time: {restore}",
                 stored=iso_time(common),
                 node=node.name,
                 known=tr("known to have them only up to {time}", time=iso_time(own))

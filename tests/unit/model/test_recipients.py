@@ -68,3 +68,10 @@ def test_wrong_from(keys, said):
         load(FILE + keys)
     assert said in caught.value.what + caught.value.next
     assert "from_" not in caught.value.next
+
+
+@pytest.mark.parametrize("value", ["URL", "[URL]", "{to: URL}", "{to: [{env: URL}]}"])
+def test_an_error_does_not_repeat_a_url(value):
+    with pytest.raises(SpecError, match="must not be written") as raised:
+        load(FILE + value.replace("URL", "https://example.com/T0KEN"), "redkeep.yaml")
+    assert "T0KEN" not in str(raised.value)

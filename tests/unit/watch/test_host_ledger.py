@@ -70,7 +70,9 @@ def test_a_host_is_back_when_its_last_node_is():
 def test_writes_that_return_before_the_host_are_news():
     host = Host()
     host.look(A_OFF + "no-writes 0 a:6379 silent")
-    assert "Still: the host a does not answer" in host.look(A_OFF + "failover b:6379 a:6379")
+    text = host.look(A_OFF + "failover b:6379 a:6379")
+    assert text.startswith("shop: Writes to the primary work again")
+    assert "Still: the host a does not answer" in text
 
 
 def test_trouble_that_ended_while_the_service_was_down_is_told_afterwards():

@@ -13,7 +13,7 @@ from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOptio
 from redkeep.cli.output import bullets, clean, err, show, table, wrapped
 from redkeep.cli.running import run
 from redkeep.cli.services import services_of
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
@@ -100,6 +100,8 @@ def _text(result: ApplyResult, name: str) -> str:
             problems=problems,
             status=Run("status"),
         )
+    if result.not_set_up:
+        return _not_set_up(result, name)
     # Do not show the number of steps: a password change repeats the approved steps several times.
     elapsed = (
         tr("{seconds:.1f} s", seconds=result.seconds)
@@ -117,22 +119,7 @@ def _text(result: ApplyResult, name: str) -> str:
             bullets(result.problems),
             "",
         ]
-    if result.not_set_up:
-        lines[0] = tr("{name} runs, but is not set up as its file asks:", name=name)
-        titles = {"backups": tr("backups are not set up"), "alerts": tr("alerts are not set up")}
-        errors = ((titles[outcome.name], error) for outcome in result.outcomes for error in outcome.errors)
-        texts = (
-            tr(
-                "{title}: {what} ({where}). Next: {next}",
-                title=t,
-                what=e.what,
-                where=e.where,
-                next=e.next or Run("apply"),
-            )
-            for t, e in errors
-        )
-        lines.insert(1, bullets(texts))
-    elif result.left_out:
+    if result.left_out:
         lines[0] = tr(
             "{name} is applied without {hosts} ({elapsed}):",
             name=name,
@@ -150,3 +137,29 @@ def _text(result: ApplyResult, name: str) -> str:
         )
         lines += ["", wrapped(advice)]
     return "\n".join(lines)
+
+
+def _not_set_up(result: ApplyResult, name: str) -> str:
+    titles = {"backups": tr("backups are not set up"), "alerts": tr("alerts are not set up")}
+    failed = {outcome.name for outcome in result.outcomes if outcome.errors}
+    texts = [
+        tr(
+            "{title}: {what} ({where}). Next: {next}",
+            title=titles[outcome.name],
+            what=error.what.rstrip("."),
+            where=error.where,
+            next=error.next or Run("apply"),
+        )
+        for outcome in result.outcomes
+        for error in outcome.errors
+    ]
+    texts += [p.text for p in (result.health.problems if result.health else ()) if p.topic not in failed]
+    title = tr("{name} runs, but is not set up as its file asks:", name=name)
+    return joined(
+        "\n",
+        [
+            title,
+            bullets(dict.fromkeys(texts)),
+            tr("To connect applications: {url}", url=Run("url").conditional),
+        ],
+    )

@@ -55,7 +55,7 @@ _FEW_HOSTS = tr(
 )
 _STORE_QUESTION = tr(
     "Where should backups go? Paste a bucket's address from your cloud's console, or enter sftp:USER@HOST:/PATH, "
-    "or a directory that all hosts share."
+    "or a directory that all hosts share. The bucket's keys are asked for later."
 )
 _RECIPIENT_QUESTION = tr(
     "Where should alerts go? Paste a webhook address (DingTalk, WeCom, Feishu, Slack or your own) or an Apprise URL. "

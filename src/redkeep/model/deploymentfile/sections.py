@@ -270,14 +270,14 @@ class BackupSpec(SpecModel):
 
 
 class AlertUrl(SpecModel):
-    """A URL that redkeep watch uses. It usually contains a token, so it is read from the environment."""
+    """A URL for alerts. It usually contains a token, so it is read from the environment."""
 
     env: Variable = Field(description="The environment variable that holds the URL.")
 
     @model_validator(mode="before")
     @classmethod
     def _refuse_plain_url(cls, data: Any) -> Any:
-        if isinstance(data, str):
+        if isinstance(data, str) or "://" in str(data):
             raise BadValue(tr("a URL with a token must not be written in this file"), tr("write {env: NAME}"))
         return data
 
@@ -290,7 +290,7 @@ class AlertsSpec(SpecModel):
     )
     heartbeat: AlertUrl | None = Field(
         default=None,
-        description="A URL that redkeep watch requests every minute. A service such as healthchecks.io tells you when "
+        description="A URL that is requested every minute. A service such as healthchecks.io tells you when "
         "the requests stop.",
     )
     language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")
@@ -299,6 +299,19 @@ class AlertsSpec(SpecModel):
         alias="from",
         description="hosts: the hosts send alerts themselves. Default: only redkeep watch sends them.",
     )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _require_mapping(cls, data: Any) -> Any:
+        """The usual error would quote the value, which is probably a secret URL."""
+        if isinstance(data, str | list | tuple):
+            raise BadValue(
+                tr(
+                    "this needs the name of a variable, because a URL with a token must not be written in this file"
+                ),
+                tr("write alerts: {to: [{env: SHOP_ALERTS}], from: hosts}; apply then asks for the URL"),
+            )
+        return data
 
     @property
     def from_hosts(self) -> bool:

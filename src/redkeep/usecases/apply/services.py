@@ -9,6 +9,7 @@ from typing import Literal
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit
 from redkeep.model.finding import Command, Finding, by_key
@@ -35,7 +36,7 @@ class Outcome(Value):
     is_new: bool = False
     #: what could not be set up
     errors: tuple[RedkeepError, ...] = ()
-    #: whether the store has no backup. If it has those of lost hosts, a restore comes before a first backup.
+    #: whether the store has no backup of other hosts. If those were lost, a restore comes before a first backup.
     is_unused: bool = False
 
 
@@ -55,8 +56,13 @@ def not_set(variable: str) -> str:
     return tr("the environment variable {name} is not set", name=variable)
 
 
-def exporting(variables: Sequence[str]) -> str:
-    return "; ".join(f"read -rs {name} && export {name}" for name in variables)
+def how_to_give(variables: Sequence[str]) -> str:
+    command = Command("; ".join(f"read -rs {name} && export {name}" for name in variables))
+    return tr(
+        "at a terminal, {apply} asks for it. Elsewhere, first run: {command}",
+        apply=Run("apply").conditional,
+        command=command,
+    )
 
 
 def missing_findings(secrets: Sequence[Secret]) -> list[Finding]:
@@ -68,10 +74,7 @@ def missing_findings(secrets: Sequence[Secret]) -> list[Finding]:
             subject=key,
             evidence=tr("not set here, and not on the hosts: {variables}", variables=", ".join(names)),
             why=tr("without it, apply cannot set this up, and exits with 1"),
-            fix=tr(
-                "At a terminal, apply asks. Elsewhere, first run: {command}",
-                command=Command(exporting(names)),
-            ),
+            fix=tr("At a terminal, apply asks for each. Elsewhere, export them first"),
         )
         for key, names in by_key((secret.key, secret.variable) for secret in secrets).items()
     ]

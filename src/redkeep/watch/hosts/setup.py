@@ -21,7 +21,7 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.run.session import Session
-from redkeep.usecases.apply.services import Outcome, Secret, Service, exporting, not_set
+from redkeep.usecases.apply.services import Outcome, Secret, Service, how_to_give, not_set
 from redkeep.watch.deployments import Alerts
 from redkeep.watch.hosts.proving import curl_config, errors_of, try_from
 from redkeep.watch.hosts.recipients import Recipients
@@ -89,7 +89,7 @@ async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     alerts, stored = Alerts.of(deployment.spec), await stored_on_hosts(deployment, state)
     wanted = _wanted(alerts, stored)
     errors: list[RedkeepError] = [
-        UsageError(not_set(name), where=alerts.key_of(name), next=exporting([name]) + tr(", then try again"))
+        UsageError(not_set(name), where=alerts.key_of(name), next=how_to_give([name]))
         for name in alerts.variables
         if name not in wanted.urls
     ]

@@ -31,8 +31,10 @@ def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Seq
     if not stops_writes and not is_recovery and any(each.kind == "failover" for each in begun):
         lines.append(texts.sentence(texts.tr("writes work")))
     since = _time(min(each.since for each in (ended if is_recovery else begun)))
-    if is_recovery:
+    is_whole = is_recovery and not any(each.kind in ("no-writes", "node-down") for each in look)
+    if is_whole:
         title = texts.tr("recovered. {summary}", summary=title)
+    if is_recovery:
         until = _time(max(each.ended for each in ended))
         lines.append(
             texts.tr("Seen by {host} from {since} to {until}.", host=settings.host, since=since, until=until)
@@ -40,7 +42,7 @@ def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Seq
     else:
         lines.append(texts.tr("Seen by {host} at {since}.", host=settings.host, since=since))
     lines.append(texts.tr("What to do: {command}", command=texts.status_command))
-    kind = "failure" if stops_writes else "success" if is_recovery else "warning"
+    kind = "failure" if stops_writes else "success" if is_whole else "warning"
     return Wording(texts.titled(settings.name, title), "\n".join(lines), kind)
 
 
