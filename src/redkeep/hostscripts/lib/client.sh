@@ -74,7 +74,7 @@ query() {
     read_port "${1##*,}" "${TLS_CA-}" && port=$VALUE
     shift
     if [ -n "$CLI" ]; then
-        if [ -n "$GATE_USER$GATE_PASSWORD" ]; then export REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD; fi
+        if [ -n "${GATE_USER-}$GATE_PASSWORD" ]; then export REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD; fi
         exec "$TIMEOUT" "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
     else
         GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
