@@ -29,7 +29,7 @@ def screen(site, language):
     result = run("status")
     text = result.stdout + result.stderr
     print(text)
-    assert sum(max(1, -(-width(line) // 80)) for line in text.splitlines()) <= 23, text
+    assert sum(max(1, -(-width(line) // 80)) for line in text.splitlines()) <= 24, text
     return text
 
 

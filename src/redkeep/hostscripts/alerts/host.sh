@@ -47,7 +47,8 @@ look_at_backups() {
     proved=$VALUE
     read_time "$folder/lost"
     if [[ $SEEN == *backup-lost* ]]; then : >"$WORK/loss-seen"; fi
-    if [ "$VALUE" -gt "$proved" ] || [[ $folder/lost -nt $WORK/loss-seen && $((NOW - VALUE)) -lt $LOSS_SECONDS ]]; then
+    # Another host can have begun the new backup up to one run of the timers before this one has missed the old one.
+    if [ "$VALUE" -gt $((proved + 300)) ] || [[ $folder/lost -nt $WORK/loss-seen && $((NOW - VALUE)) -lt $LOSS_SECONDS ]]; then
         echo "backup-lost - $VALUE"
         repeat_line backup-overdue -
         return

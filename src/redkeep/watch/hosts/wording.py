@@ -15,13 +15,17 @@ from redkeep.watch.texts import Texts
 
 #: A state of ``hostscripts/alerts/servers.sh`` -> the error as the watch has it. The others are the same.
 _ERRORS = {"stopped": BEGINNINGS["no-listener"], "silent": BEGINNINGS["timeout"]}
+#: A failover does not last, and a host learns only minutes later that another one has taken a backup.
+_NOT_REPEATED = ("failover", "backup-lost", "backup-overdue")
 #: Maximum number of facts in a message, so that a service's limit never cuts off the advice.
 _MAX_FACTS = 8
 
 
 def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Sequence[Trouble]) -> Wording:
     begun, ended = [each for each in news if not each.ended], [each for each in news if each.ended]
-    lasting = [each for each in look if each.kind != "failover" and each.key not in {n.key for n in news}]
+    lasting = [
+        each for each in look if each.kind not in _NOT_REPEATED and each.key not in {n.key for n in news}
+    ]
     bad, good = [*_facts(texts, settings, begun)], [*_recoveries(texts, settings, ended)]
     is_recovery = bool(ended) and all(each.kind == "failover" for each in begun)
     title, *lines = good + bad if is_recovery else bad + good
