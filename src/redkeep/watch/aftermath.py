@@ -48,7 +48,7 @@ def kept_message(texts: Texts, copies: Sequence[Copy]) -> tuple[str, str]:
 
 
 def kept_fact(texts: Texts, copy: Copy) -> str:
-    times, node = [at for key in ("from", "until") if (at := _time(copy, key))], copy["node"]
+    times, node = [at for key in ("from", "until") if (at := time_in(copy, key))], copy["node"]
     shown = [f"{datetime.fromtimestamp(at):%m-%d %H:%M:%S}" for at in sorted(times)]
     if len(times) == 2:
         return texts.tr(
@@ -100,7 +100,7 @@ def _unrecorded_losses(
     recorded = {
         copy["node"]
         for copy in (health.kept if health else ())
-        if (_time(copy, "until") or 0) >= incident.began - _CLOCK_ERROR_S
+        if (time_in(copy, "until") or 0) >= incident.began - _CLOCK_ERROR_S
     }
     nodes: dict[str, float] = {}
     for outage in incident.outages:
@@ -127,5 +127,5 @@ def _unrecorded_losses(
     return lines
 
 
-def _time(copy: Copy, key: str) -> float | None:
+def time_in(copy: Copy, key: str) -> float | None:
     return datetime.fromisoformat(copy[key]).timestamp() if copy[key] else None

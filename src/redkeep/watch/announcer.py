@@ -13,7 +13,7 @@ from typing import Any
 
 from redkeep.messages import joined, tr
 from redkeep.watch import clock, notify
-from redkeep.watch.aftermath import aftermath, kept_message
+from redkeep.watch.aftermath import aftermath, kept_message, time_in
 from redkeep.watch.checkups import HealthReport
 from redkeep.watch.deployments import Alerts
 from redkeep.watch.history import History
@@ -33,6 +33,8 @@ _STOP_TIMEOUT_S = 10.0
 _CONFIRM_S = {"no": 10.0, "unknown": 60.0}
 #: Seconds for which a message waits until ``redkeep status`` has written through the proxies.
 _PROXY_TEST_S = 45.0
+#: Seconds within which hosts that send alerts report a kept copy.
+_HOSTS_REPORT_S = 120.0
 #: Event -> Apprise's notification type, if it is not "warning".
 _NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
 
@@ -71,6 +73,8 @@ class Announcer:
         #: a bad answer of ``redkeep status``, as a key of ``_warned_at`` -> since when it has been given
         self._bad_since: dict[str, float] = {}
         self._unsaved = False
+        #: the hosts have reported the kept copies from before this time
+        self._reported_until = clock.now() - _HOSTS_REPORT_S if alerts.from_hosts else 0.0
         #: the incident whose alert was worded before ``redkeep status`` had answered
         self._without_step: Incident | None = None
 
@@ -157,7 +161,8 @@ class Announcer:
         if (health := self.health) is None:
             return
         now = clock.now()
-        if new := [copy for copy in health.kept if f"kept {copy['id']}" not in self._warned_at]:
+        recent = (copy for copy in health.kept if (time_in(copy, "kept") or now) >= self._reported_until)
+        if new := [copy for copy in recent if f"kept {copy['id']}" not in self._warned_at]:
             self._warned_at |= {f"kept {copy['id']}": now for copy in new}
             self._send_warning(_kept_topic(new), *kept_message(self.texts, new))
         bad = {t: answer for t, answer in _bad_topics(health).items() if t == "backups" or not explained}

@@ -84,7 +84,7 @@ class Watch:
         self._errors: dict[str, str] = {}
         self._announcer = Announcer(self.name, deployment.alerts, self._history, self._probes, output)
         self._last_minute = 0
-        self._last_forecast = 0.0
+        self._last_forecast = self._troubled_at = 0.0
         self._examiner = Examiner(self._announcer, page, managed=self._managed)
         self._usage = UsageWatcher(self._history, page, self._after_keys)
         self._announcer.awaits_cause = self._usage.holds_alert
@@ -316,8 +316,10 @@ class Watch:
         folder, announcer = self.deployment.description.get("alerts_folder"), self._announcer
         if folder and info.run_on_hosts and (served := announcer.outboxes.keys() - announcer.failures.keys()):
             failover = announcer.health.answers.get("failover", "yes") if announcer.health else "yes"
-            reports_nodes = bool(self._incidents.current) or failover != "yes"
-            script = presence.note_script(folder, served, reports_nodes=reports_nodes)
+            now = clock.now()
+            if self._incidents.current or failover != "yes":
+                self._troubled_at = now
+            script = presence.note_script(folder, served, quiet_s=abs(now - self._troubled_at))
             self._start_task(info.run_on_hosts(script))
 
     def _record_alive(self) -> None:

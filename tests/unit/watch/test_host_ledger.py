@@ -97,10 +97,40 @@ def test_a_host_that_was_off_tells_only_what_the_others_cannot_see():
 
 
 def test_the_watch_gets_only_what_it_reports_to_that_recipient(tmp_path):
-    subprocess.run(["sh", "-c", note_script(str(tmp_path), ["TO"], reports_nodes=False)], check=True)
-    failover = parse_look(A_OFF + "failover b:6379 a:6379")
-    assert left_to_watch(tmp_path, "TO", failover) == failover
-    assert left_to_watch(tmp_path, "OTHER", failover) == []
-    assert left_to_watch(tmp_path, "TO", parse_look(A_OFF + "disk-full c 1 100")) == []
-    subprocess.run(["touch", "-d", "-30 seconds", tmp_path / "watched"], check=True)
-    assert left_to_watch(tmp_path, "TO", failover) == []
+    def left(host, lines, quiet_s, served="TO", age=0):
+        script = f"{note_script(str(tmp_path), [served], quiet_s=quiet_s)}; touch -d '-{age} seconds' watched"
+        subprocess.run(["sh", "-c", script], check=True)
+        host.look(lines, can_send=False)
+        for each in (found := left_to_watch(tmp_path, "TO", host.ledger)):
+            each.owed, each.watched = [], ["TO"]
+        return {each.kind for each in found}
+
+    failover = A_OFF + "failover b:6379 a:6379"
+    assert not left(Host(), failover, 0, served="OTHER")
+    assert not left(Host(), failover, 0, age=30)
+    assert not left(Host(), A_OFF + "disk-full c 1 100", 10)
+    for later, quiet_s, kinds in (("", 30, {"node-down"}), ("", 600, set()), (A_OFF + B_OFF, 0, set())):
+        assert left(host := Host(), failover, 600) == {"failover", "node-down"}
+        assert left(host, later, quiet_s) == kinds
+
+
+def test_a_node_that_is_back_is_not_reported_late_as_down():
+    host = Host()
+    host.look("node-down a:6379 stopped\nnode-down b:6379 stopped", can_send=False)
+    text = host.look(A_OFF)
+    assert "the host a does not answer" in text
+    assert "b:6379" not in text
+
+
+def test_a_host_that_dies_after_its_server_is_named():
+    host = Host()
+    host.look("node-down a:6379 stopped")
+    assert host.look(A_OFF).startswith("shop: the host a does not answer\nSeen")
+
+
+def test_a_second_loss_does_not_read_like_the_first():
+    host, first = Host(), "missing-writes c:6379/20260301-021500\n"
+    host.look(first)
+    text = host.look(first + "missing-writes c:6379/20260302-030000")
+    assert "20260302" in text
+    assert "Still" not in text

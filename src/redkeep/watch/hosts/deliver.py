@@ -51,7 +51,7 @@ class _Delivery:
             each for each in self.ledger.troubles if recipient in each.unmarked and not each.ended
         ]:
             await self._settle(recipient, unmarked)
-        if watched := left_to_watch(self.settings.work, recipient, self.ledger.owed_to(recipient)):
+        if watched := left_to_watch(self.settings.work, recipient, self.ledger):
             for each in watched:
                 each.watched.append(recipient)
             await self._settle(recipient, watched)

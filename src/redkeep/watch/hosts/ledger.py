@@ -110,9 +110,12 @@ class Ledger:
                 each.owed, each.silent = [], [*recipients]
             if each in lasting:
                 each.values = present.pop(each.key).values
-            elif not (each.ended or each.kind == "failover" or _waits_for_others(each, lasting)):
-                unheard = each.owed if each.isolated and each.kind not in LOCAL_KINDS else []
-                each.ended, each.owed = now, [r for r in recipients if r not in (*each.silent, *unheard)]
+            elif not (each.ended or each.kind == "failover"):
+                if each.isolated and each.kind not in LOCAL_KINDS:
+                    each.silent += each.owed
+                each.owed = []
+                if not _waits_for_others(each, lasting):
+                    each.ended, each.owed = now, [r for r in recipients if r not in each.silent]
         self.troubles = [each for each in self.troubles if each.key not in present]
         for each in present.values():
             each.since, each.isolated = now, isolated

@@ -15,24 +15,31 @@ from redkeep.watch.texts import Texts
 
 #: A state of ``hostscripts/alerts/servers.sh`` -> the error as the watch has it. The others are the same.
 _ERRORS = {"stopped": BEGINNINGS["no-listener"], "silent": BEGINNINGS["timeout"]}
-#: A failover does not last, and a host learns only minutes later that another one has taken a backup.
-_NOT_REPEATED = ("failover", "backup-lost", "backup-overdue")
+#: The first two are past, and a host learns only minutes later that another one has taken a backup.
+_NOT_REPEATED = ("failover", "missing-writes", "backup-lost", "backup-overdue")
 #: Maximum number of facts in a message, so that a service's limit never cuts off the advice.
 _MAX_FACTS = 8
 
 
 def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Sequence[Trouble]) -> Wording:
     begun, ended = [each for each in news if not each.ended], [each for each in news if each.ended]
+    # A host whose last node falls silent is named as a whole.
+    dead = {host_in(each.subject) for each in begun if each.kind == "node-down"} & {
+        *silent_hosts(settings, look)
+    }
+    on_dead = [each for each in look if each.kind == "node-down" and host_in(each.subject) in dead]
     lasting = [
-        each for each in look if each.kind not in _NOT_REPEATED and each.key not in {n.key for n in news}
+        each
+        for each in look
+        if each.kind not in _NOT_REPEATED and each.key not in {n.key for n in (*news, *on_dead)}
     ]
-    bad, good = [*_facts(texts, settings, begun)], [*_recoveries(texts, settings, ended)]
+    bad, good = [*_facts(texts, settings, begun + on_dead)], [*_recoveries(texts, settings, ended)]
     is_recovery = bool(ended) and all(each.kind == "failover" for each in begun)
     title, *lines = good + bad if is_recovery else bad + good
     lines += [texts.tr("Still: {fact}", fact=fact) for fact in _facts(texts, settings, lasting)]
     lines = lines[:_MAX_FACTS]
     stops_writes = any(each.kind == "no-writes" for each in look)
-    if not stops_writes and not is_recovery and any(each.kind == "failover" for each in begun):
+    if not stops_writes and not ended and any(each.kind == "failover" for each in begun):
         lines.append(texts.sentence(texts.tr("writes work")))
     since = _time(min(each.since for each in (ended if is_recovery else begun)))
     is_whole = is_recovery and not any(each.kind in ("no-writes", "node-down") for each in look)
@@ -67,9 +74,8 @@ def _facts(texts: Texts, settings: Settings, troubles: Sequence[Trouble]) -> Ite
             nodes = (each for each in found if host_in(each.subject) not in hosts)
             yield from (_cause(texts, {each.subject: each.values[0]}) for each in nodes)
         elif kind == "missing-writes":
-            yield texts.tr(
-                "some writes may be missing; {nodes} has recorded which", nodes=_nodes(texts, found)
-            )
+            records = texts.names([each.subject for each in found])
+            yield texts.tr("some writes may be missing (record {records})", records=records)
         else:
             yield from (_fact(texts, each) for each in found)
 
