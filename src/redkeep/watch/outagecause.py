@@ -18,6 +18,9 @@ _CAUSES: dict[str, tuple[str, ...]] = {
     "MISCONF": (tr("{node} cannot save its data to disk, and refuses writes until it can"),),
     "LOADING": (tr("{node} has been restarted and is loading its data"),),
     "BUSY": (tr("{node} is busy with a script"),),
+    "MAXCLIENTS": (
+        tr("{node} has too many clients, and refuses new connections"),
+    ),  # only from the hosts' look
     "WRONGPASS": (tr("{node} refuses the password"),),
     "no-listener": (tr("the server {node} is not running"), tr("the servers {node} are not running")),
     "timeout": _NO_ANSWER,

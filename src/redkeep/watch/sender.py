@@ -15,10 +15,13 @@ from typing import Any
 
 #: Characters of a reply that are passed on. The services' own replies are much shorter.
 _MAX_REPLY = 65536
+#: Replaces the default of 4 s. A slower service has often taken the message, and would get it again at each retry.
+_READ_TIMEOUT_S = 15
 
 
 def main() -> None:
     """Takes the arguments of Apprise's command line, the URL from ``APPRISE_URLS``, and the text from standard input."""
+    from apprise import URLBase
     from apprise.cli import main as apprise
 
     session = import_module("requests").Session  # Apprise's HTTP client
@@ -28,6 +31,11 @@ def main() -> None:
         if request.url.startswith("https://oapi.dingtalk.com/"):
             # Apprise URL-encodes the signature twice, and DingTalk's documentation asks for once.
             request.url = re.sub(r"(?<=&sign=)[^&]*", lambda sign: sign[0].replace("%25", "%"), request.url)
+        if (
+            isinstance(timeouts := options.get("timeout"), tuple)
+            and timeouts[1] == URLBase.socket_read_timeout
+        ):
+            options["timeout"] = timeouts[0], _READ_TIMEOUT_S
         reply = send(self, request, **options)
         if not reply.is_redirect:
             body = reply.content.decode(errors="replace")[:_MAX_REPLY]

@@ -84,3 +84,19 @@ def test_a_failover_just_after_a_switchover_is_told_from_it(bash):
     ask = 'NEWS=$(differences "$SEEN" "$LOOK"); failovers "$(expected_primaries)" "$LOOK"'
     assert bash(ask, SEEN="primary 0 a:6379", LOOK="primary 0 b:6379") == ""
     assert bash(ask, SEEN="primary 0 a:6379", LOOK="primary 0 a:6379") == "failover a:6379 b:6379"
+
+
+@pytest.mark.parametrize(
+    ("policy", "expiring", "was_full", "percent"),
+    [
+        ("noeviction", 90, "", 95),
+        ("allkeys-lru", 0, "yes", 0),
+        ("volatile-lru", 1, "", 95),
+        ("volatile-lru", 50, "", 0),
+        ("volatile-lru", 50, "yes", 95),
+    ],
+)
+def test_only_a_server_that_cannot_evict_gets_full(bash, policy, expiring, was_full, percent):
+    info = f"#\nused_memory:95\nmaxmemory:100\nmaxmemory_policy:{policy}\n"
+    info += f"db0:keys=100,expires={expiring}\ndb1:keys=1,expires=1\n"
+    assert bash(f'read_fullness "$INFO" "{was_full}"; echo $PERCENT', INFO=info) == str(percent)

@@ -100,7 +100,9 @@ deliver() {
 }
 
 main() {
-    if [ -s "$BASE/alerts/heartbeat" ]; then heartbeat <"$BASE/alerts/heartbeat" >/dev/null 8>&- & fi
+    if [ -s "$BASE/alerts/heartbeat" ]; then
+        { heartbeat <"$BASE/alerts/heartbeat" >/dev/null || echo "heartbeat-failed curl-status=$?" >&2; } 8>&- &
+    fi
     LOOKED=0 AWAKE=0
     if [ -s "$WORK/times" ]; then
         read -r LOOKED AWAKE <"$WORK/times"

@@ -15,6 +15,8 @@ read_state() {
     local error=$'\n''(-|AUTH failed: )?(WRONGPASS|NOAUTH|NOPERM|LOADING|BUSY|OOM|MISCONF|NOREPLICAS|CLUSTERDOWN|READONLY|ERR) '
     if [[ $1 == *$'\n'loading:1* ]]; then
         VALUE=LOADING
+    elif [[ ${1:0:200} == *'ERR max number of clients'* ]]; then
+        VALUE=MAXCLIENTS
     elif [[ $'\n'${1:0:200} =~ $error ]]; then
         VALUE=${BASH_REMATCH[2]}
     else
@@ -147,7 +149,7 @@ find_primaries() {
 
 is_own() { [[ $OWN_SHARDS == *" $1 "* ]]; }
 
-# read_fullness INFO: sets USED, LIMIT and PERCENT. PERCENT is 0 for a server that evicts keys, or has no limit.
+# read_fullness INFO WAS_FULL: sets USED, LIMIT and PERCENT. PERCENT is 0 for a server that evicts keys, or has no limit.
 read_fullness() {
     PERCENT=0
     if ! read_number used_memory "$1"; then return 1; fi
@@ -155,17 +157,26 @@ read_fullness() {
     read_number maxmemory "$1"
     LIMIT=${VALUE:-0}
     read_field maxmemory_policy "$1"
-    if [[ $LIMIT != 0 && $VALUE != allkeys-* && ($VALUE == noeviction || $1 != *,expires=[1-9]*) ]]; then
+    if [[ $LIMIT != 0 && $VALUE != allkeys-* ]] && { [ "$VALUE" = noeviction ] || [ -n "$2" ] || few_keys_expire "$1"; }; then
         PERCENT=$((USED * 100 / LIMIT))
     fi
 }
 
+# few_keys_expire INFO: the policies volatile-* evict only keys with a TTL. A few locks or sessions make no room.
+few_keys_expire() {
+    local rest=$1 keys=0 expiring=0
+    while [[ $rest =~ :keys=([0-9]{1,15}),expires=([0-9]{1,15})(.*) ]]; do
+        keys=$((keys + 10#${BASH_REMATCH[1]})) expiring=$((expiring + 10#${BASH_REMATCH[2]})) rest=${BASH_REMATCH[3]}
+    done
+    [ $((expiring * 10)) -lt $keys ]
+}
+
 # judge_primary INDEX INFO: prints the lines of its shard. The line "data SHARD BYTES" is for look_at_disks.
 judge_primary() {
-    local shard=${SHARDS[$1]} node=${NAMES[$1]} state=${STATES[$1]-up} limit=$FULL_PERCENT
+    local shard=${SHARDS[$1]} node=${NAMES[$1]} state=${STATES[$1]-up} limit=$FULL_PERCENT was_full=
     echo "primary $shard $node"
-    if was_seen memory-full "$shard"; then limit=$ROOM_PERCENT; fi
-    if ! read_fullness "$2"; then
+    if was_seen memory-full "$shard"; then limit=$ROOM_PERCENT was_full=yes; fi
+    if ! read_fullness "$2" "$was_full"; then
         repeat_line memory-full "$shard"
         repeat_line data "$shard"
     elif is_own "$shard"; then

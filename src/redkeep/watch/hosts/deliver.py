@@ -30,8 +30,10 @@ _NEWS_LEFT = 3
 _YIELD_S = 5
 #: Seconds that a host waits for its turn. Then it sends anyway.
 _MAX_WAIT_S = 60
-#: Each turn leaves marks in the servers' memory. After this number of failed runs, the hosts go by their order instead.
-_ATTEMPTS_WITH_TURNS, _ORDER_S = 5, 8
+#: Each turn leaves marks in the servers' memory. After this number of runs, only one host tries in each minute.
+_ATTEMPTS_WITH_TURNS = 3
+#: The second of each minute at which the looks begin.
+_TIMER_SECOND = 30
 #: While no server answers, no mark tells whether the first host has sent. The next one speaks after these seconds.
 _WITHOUT_MARKS_S = 600
 
@@ -77,14 +79,14 @@ class _Delivery:
         if not (news := await self._unsent(recipient)):
             return False
         silent = silent_hosts(self.settings, self.look)
-        place = [host for host in self.settings.hosts if host not in silent].index(self.settings.host)
+        hosts = [host for host in self.settings.hosts if host not in silent]
+        place = hosts.index(self.settings.host)
         has_own = any(each.kind in LOCAL_KINDS for each in news)
         if not self.marks.usable:
             waited = time.time() - min(each.ended or each.since for each in news)
             return has_own or abs(waited) >= place * _WITHOUT_MARKS_S
         if self.ledger.attempts >= _ATTEMPTS_WITH_TURNS:
-            await asyncio.sleep(min(place * _ORDER_S, _MAX_WAIT_S))
-            return bool(await self._unsent(recipient))
+            return has_own or (time.time() - _TIMER_SECOND) // 60 % len(hosts) == place
         await asyncio.sleep(0 if has_own else _YIELD_S)
         deadline = time.monotonic() + _MAX_WAIT_S
         while await self._unsent(recipient):
@@ -117,6 +119,7 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
     settings, look = Settings.read(folder), parse_look(lines)
     stored = Recipients.read((folder / "recipients").read_bytes(), str(folder / "recipients"))
     urls, ledger = notify.split(stored.to), _load([settings.work, folder])
+    had_failed = bool(ledger.attempts)
     with closing(await Marks.open(settings, [e.subject for e in look if e.kind == "node-down"])) as marks:
         ledger.update(
             look,
@@ -130,13 +133,14 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
     ledger.prune(urls, time.time())
     is_done = not any(each.owed for each in ledger.troubles)
     has_failed = any(delivery.failed.values())
+    has_got_through = is_done and (delivery.failed or (had_failed and not stored.unproved))
     ledger.attempts = 0 if is_done else ledger.attempts + has_failed
     _save(ledger, settings.work)
     with suppress(OSError):  # a full disk
         _save(ledger, folder)
         if has_failed and not ledger.isolated:
             (folder / "failing").touch()
-        elif delivery.failed and not has_failed:
+        elif has_got_through:
             (folder / "failing").unlink(missing_ok=True)
     return is_done
 

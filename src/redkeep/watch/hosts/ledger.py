@@ -75,7 +75,7 @@ class Ledger:
     troubles: list[Trouble] = field(default_factory=list)
     #: whether this host reached no majority of the hosts at the last look
     isolated: bool = False
-    #: the number of runs in a row that have left news unsent
+    #: the number of runs in which this host has failed to send the present news
     attempts: int = 0
 
     @classmethod
@@ -116,6 +116,7 @@ class Ledger:
                 each.owed = []
                 if not _waits_for_others(each, lasting):
                     each.ended, each.owed = now, [r for r in recipients if r not in each.silent]
+                    self.attempts = 0
         self.troubles = [each for each in self.troubles if each.key not in present]
         for each in present.values():
             each.since, each.isolated = now, isolated

@@ -94,6 +94,10 @@ class Marks:
     async def was_sent(self, recipient: str, trouble: Trouble) -> bool:
         """Whether the newest recent message about this subject has said the same."""
         seconds = _SAME_NEWS_OF_KIND_S.get(trouble.kind, _SAME_NEWS_S)
+        if (
+            trouble.ended and trouble.kind not in _SAME_NEWS_OF_KIND_S
+        ):  # an older mark has ended an earlier incident
+            seconds = min(seconds, int(abs(time.time() - trouble.since)) + 2 * TICK_S)
         texts = [_text(recipient, trouble.key, over) for over in (bool(trouble.ended), not trouble.ended)]
         asked = (self._ask(cache, [cache.find(text, seconds) for text in texts]) for cache in self._caches)
         answers = [answer for answer in await asyncio.gather(*asked) if answer]
