@@ -155,7 +155,6 @@ def _planned(shop: Alerted, mode: str) -> None:
         "backup now",
         "restore",
         "apply",
-        "drill primary-kill",
     ]
     deadline, count, messages = time.monotonic() + 1800, 0, 0
     for command in itertools.cycle(commands):
@@ -204,7 +203,7 @@ def main() -> None:
     ):
         shop.site.write(
             f"mode: {mode}\n{_MODES[mode]}engine: {{flavor: redis, source: package}}\nclients: public\n"
-            f"maxmemory: 64mb\ndrills: allowed\n{BACKUP}{WITH_HEARTBEAT}"
+            f"maxmemory: 64mb\n{BACKUP}{WITH_HEARTBEAT}"
         )
         shop.site.run("apply", "--yes", env=CREDENTIALS | shop.urls, timeout=900).ok()
         shop.site.run("backup", "now").ok()
