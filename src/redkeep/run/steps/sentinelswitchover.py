@@ -32,6 +32,7 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.provision import is_displaced
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.blockedreaders import closing_commands
 from redkeep.run.context import Context, reports_primary, role_of
@@ -86,7 +87,8 @@ async def sentinel_switchover(
     if await forget_former_addresses(context, observed, old):
         leader = await _choose_sentinel(context, old)
     begun = time.monotonic()
-    await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
+    for command in _saving_role(context, old):  # fails before any change if the file is not writable
+        await context.fleet.call(old, *command)
     rewrite_seconds = time.monotonic() - begun
     async with prefer_replica(context, new):
         await _wait_until_promotable(context, leader, new)
@@ -159,6 +161,11 @@ async def _demote_and_fail_over(
         context.note(joined(": ", [error.where, error.what]))
 
 
+def _saving_role(context: Context, node: DesiredNode) -> list[tuple[str, ...]]:
+    """A server whose folder was deleted can write no file. It would restart without keys, which its gate handles."""
+    return [] if is_displaced(node, context.observed) else [("CONFIG", "REWRITE")]
+
+
 async def _replicate_from(
     context: Context, node: DesiredNode, host: str, port: int, *, first: Sequence[tuple[str | int, ...]] = ()
 ) -> None:
@@ -167,7 +174,11 @@ async def _replicate_from(
     The commands in ``first`` run before that, in the same transaction. By default, they close the blocked readers.
     """
     client = await context.fleet.client(node)
-    commands = [*(first or await closing_commands(client)), ("REPLICAOF", host, port), ("CONFIG", "REWRITE")]
+    commands = [
+        *(first or await closing_commands(client)),
+        ("REPLICAOF", host, port),
+        *_saving_role(context, node),
+    ]
     answers = await client.all([("MULTI",), *commands, ("EXEC",)])
     raise_first_error(answers[-1])
 
