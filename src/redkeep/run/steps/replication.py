@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 from redkeep.errors import EngineError
 from redkeep.messages import tr
@@ -13,6 +14,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
+from redkeep.planning.provision import is_displaced
 from redkeep.planning.replication import sentinels_are_blind
 from redkeep.run.context import Context, in_failover
 from redkeep.run.keeping import old_files_kept
@@ -211,4 +213,13 @@ async def open_gate(context: Context, node: DesiredNode) -> AsyncIterator[None]:
 
 async def save_role(context: Context, step: Step) -> None:
     """Saves the server's current role in its configuration file."""
-    await context.fleet.call(context.desired.node(step.node), "CONFIG", "REWRITE")
+    node = context.desired.node(step.node)
+    view = context.observed.views.get(node.name)
+    primary = context.desired.at(view.primary) if view else None
+    if not (primary and is_displaced(node, context.observed)):
+        await context.fleet.call(node, "CONFIG", "REWRITE")
+        return
+    # Its folder was deleted, and its sandbox does not let it write into the new one.
+    role = f"replicaof {primary.announced.host} {primary.announced.port}\n"
+    file = replace(node.initial_config, content=role.encode())
+    await context.host(node.host).write([file], user=context.fleet.layout.user)

@@ -21,6 +21,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
+from redkeep.planning.provision import is_displaced
 from redkeep.planning.switchover import MAX_LAG_BYTES, choose_candidate, is_primary, replicas_of
 from redkeep.run.blockedreaders import closing_commands, pause_for_readers
 from redkeep.run.context import Context, in_failover, reports_primary, role_of
@@ -319,4 +320,5 @@ async def _repoint(context: Context, node: DesiredNode, new: DesiredNode) -> Non
     if (replies.text(role[1]), role[2]) != new.announced:
         client = await context.fleet.client(node)
         await client.all([*await closing_commands(client), ("REPLICAOF", *new.announced)])
-    await context.fleet.call(node, "CONFIG", "REWRITE")
+    if not is_displaced(node, context.observed):  # the step save-role writes its file
+        await context.fleet.call(node, "CONFIG", "REWRITE")
