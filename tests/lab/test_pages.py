@@ -9,6 +9,7 @@ import pytest
 
 from tests.killed import killed_after
 
+from .alerted import alerted
 from .pages import Page
 from .site import NAME, Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
@@ -36,13 +37,20 @@ def get(run, key, *options):
     return run("cli", *options, "get", key).ok().stdout.strip()
 
 
-def test_readme(site_of, root):
+def test_readme(site_of, root, tmp_path):
     site = site_of(*HOSTS)
-    with Page("README.md", site.run, {}) as page:
+    with (
+        Page("README.md", site.run, {}) as page,
+        s3_server(site.lab, tmp_path),
+        alerted(site.lab, tmp_path / "phone") as shop,
+    ):
+        site.run.environment |= shop.urls
         page.take("demo|init")  # these need a terminal, and have their own tests in tests/live
         text = re.search(r"(?s)```yaml\n(.*?)```", (root / "README.md").read_text())[1]
+        text = re.sub(r"s3:\S+", "s3:http://198.51.100.200:9000/shop-backups", text)
         site.run.write(re.sub(r"203\.0\.113\.(\d+)", lambda match: site.lab[f"a{match[1]}"].public, text))
         page.type("(?!demo|init).*")
+        assert len(shop.news()) == len(HOSTS)
     assert get(site.run, "greeting") == "hello"
 
 

@@ -23,7 +23,7 @@ def test_documented_commands_work_as_printed(root: Path, tmp_path: Path) -> None
     commands = [line for line in dict.fromkeys(lines) if not SKIPPED.search(line)]
     assert len(commands) >= 8
     site = Site(tmp_path, "standalone", 1)
-    site.write()
+    site.write(f"backup: {{to: {tmp_path}/store}}\n")
     try:
         for command in commands:
             words = shlex.split(command.replace("RULE", "weak-password"))

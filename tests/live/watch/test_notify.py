@@ -118,7 +118,7 @@ def test_every_form_of_url_is_delivered(tmp_path: Path, robots: Robots) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of Apprise's own imports
-@pytest.mark.parametrize("page", ["watch.md", "watch.zh.md"])
+@pytest.mark.parametrize("page", ["alerts.md", "alerts.zh.md"])
 def test_documented_mail_urls_send_from_the_users_address(page: str) -> None:
     from apprise import Apprise
 
