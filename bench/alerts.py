@@ -179,8 +179,9 @@ def _planned(shop: Alerted, mode: str) -> None:
 
 
 def _cost(shop: Alerted, mode: str) -> None:
+    # A look that finds another one running ends at once.
+    shop.on_all("systemctl stop redkeep-shop-keep.timer redkeep-shop-alerts.service")
     for host in shop.site.lab.hosts:
-        shop.site.lab.exec(host, "systemctl stop redkeep-shop-keep.timer")
         command = f"TIMEFORMAT='%U %S'; for i in $(seq 20); do time {BASE}/bin/alerts; done"
         seconds = [
             sum(map(float, line.split())) for line in shop.site.lab.exec(host, command).stderr.splitlines()
