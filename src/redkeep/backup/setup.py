@@ -80,8 +80,12 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
             command = remove_timers_command(layout)
             await asyncio.gather(*(host.run(command) for host in deployment.fleet.reachable_hosts.values()))
         return Outcome("backups")
+    never_worked = _has_never_worked(deployment, state)
     try:
+        host = deployment.fleet.hosts[server_hosts(state)[0]]
+        old_keys = never_worked and await host.read(layout.backup_credentials)
         owner = await install_script(deployment, state, emit, start=True)
+        has_new_keys = never_worked and await host.read(layout.backup_credentials) != old_keys
     except RedkeepError as error:
         return Outcome("backups", errors=(error,))
     await _prepare_restores(deployment, state, emit)
@@ -115,8 +119,7 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         return Outcome("backups")
     problem = shlex.quote(layout.backup_problem)
     had_failed = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
-    has_keys = any(map(os.environ.get, backup_spec.environment))
-    mended = _has_never_worked(deployment, state) and (had_failed.ok or has_keys)
+    mended = has_new_keys or (never_worked and had_failed.ok)
     if mended:  # the timers' runs have failed for the same reason
         forget = f"rm -f {shlex.quote(layout.base)}/backup/problem-*"
         await asyncio.gather(
