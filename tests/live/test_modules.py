@@ -1,4 +1,4 @@
-"""Redkeep loads no modules, and says so wherever it meets one."""
+"""A file with the data of a module, on a computer that has no modules."""
 
 import pytest
 
@@ -17,10 +17,3 @@ MODULE_ID = bytes.fromhex("8145e25238df912c03")
 def test_a_snapshot_with_data_of_a_module_is_not_called_damaged(tmp_path, entry):
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0009" + entry + b"\xff" + bytes(8))
     assert "damaged" not in Redkeep(tmp_path)("keys", "dump.rdb").error(1, "needs a module")[0]
-
-
-@pytest.mark.parametrize("line", ["modules: [json]", "settings: {loadmodule: /opt/rejson.so}"])
-def test_the_file_cannot_ask_for_a_module(tmp_path, line):
-    run = Redkeep(tmp_path)
-    run.write(f"mode: standalone\nhosts: [local]\n{line}\n")
-    run("plan").error(2, "Redkeep loads no modules")

@@ -222,12 +222,12 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         neighbours=parse_neighbours(parts["neighbours"]),
         heard=parse_heard(parts["marks"]),
         next_start=parse_next_start(parts, systemd=systemd),
-        replaced_files=_replaced_files(parts["replaced"]),
+        replaced_files=_replaced_files(parts["replaced"], parts["changedmodules"]),
         missed_restores=parse_missed_restores("".join(parts["kept"])),
     )
 
 
-def _replaced_files(lines: list[str]) -> dict[str, tuple[str, ...]]:
+def _replaced_files(lines: list[str], modules: list[str]) -> dict[str, tuple[str, ...]]:
     """The first line has a word PID:FOLDER for each process. The others come from ``/proc/PID/maps``."""
     folders = dict(word.split(":", 1) for word in "".join(lines[:1]).split())
     # dpkg and rpm unpack a file under another name.
@@ -236,10 +236,8 @@ def _replaced_files(lines: list[str]) -> dict[str, tuple[str, ...]]:
         line.replace("-check-rdb", "-server") for line in lines
     ]  # Debian's server is a link to that file
     found = (match for line in lines[1:] if (match := re.fullmatch(pattern, line)) and match[1] in folders)
-    return {
-        folder: tuple(sorted(set(names)))
-        for folder, names in by_key((folders[m[1]], m[2]) for m in found).items()
-    }
+    files = [(folders[m[1]], m[2]) for m in found] + [(folder, name) for folder, name in _words(modules, 2)]
+    return {folder: tuple(sorted(set(names))) for folder, names in by_key(files).items()}
 
 
 def _marks(parts: Mapping[str, list[str]], file: str) -> dict[str, str]:

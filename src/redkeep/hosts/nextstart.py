@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from redkeep.hosts.modulefiles import parse_module_files
 from redkeep.hosts.shell import systemd_units
 from redkeep.model.nextstart import NextStart
 
@@ -33,4 +34,5 @@ def parse_next_start(parts: Mapping[str, list[str]], *, systemd: bool) -> NextSt
         frozenset(parts["suspect"]),
         frozenset(parts["full"]),
         bool(parts["takenover"]),
+        parse_module_files(parts["modulefiles"]),
     )

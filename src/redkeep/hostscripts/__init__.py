@@ -31,6 +31,7 @@ from importlib.resources import files
 
 _FOLDER = files(__name__)
 _INCLUDE = re.compile(r"^#include ([\w/]+)\.sh\n", re.MULTILINE)
+_IF_MODULES = re.compile(r"^#if modules\n(.*?)(?:^#else\n(.*?))?^#end\n", re.MULTILINE | re.DOTALL)
 
 #: Every command of a unit starts through this program, for SELinux's targeted policy. There, systemd may not run files
 #: in /var/lib. It would confine the packaged server to the package's folders and ports, and nft to the files in /etc.
@@ -39,12 +40,14 @@ LAUNCHER = "/usr/bin/env"
 
 
 @cache
-def script(name: str) -> str:
+def script(name: str, *, modules: bool = False) -> str:
     """Returns ``NAME.sh`` or ``NAME/main.sh``, with each ``#include PATH`` line replaced by that file.
 
     A program sets its locale after its opening comment, because units and timers pass on the locale of the system.
+    Only deployments with ``modules`` get the lines between ``#if modules`` and ``#else`` or ``#end``.
     """
-    return re.sub(r"\A#!.*\n(?:#.*\n)*", r"\g<0>export LC_ALL=C\n", _joined(name))
+    text = _IF_MODULES.sub(lambda block: block[1 if modules else 2] or "", _joined(name))
+    return re.sub(r"\A#!.*\n(?:#.*\n)*", r"\g<0>export LC_ALL=C\n", text)
 
 
 @cache

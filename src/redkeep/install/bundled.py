@@ -8,9 +8,12 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.install import condaforge
 from redkeep.install.condaforge import Program
 from redkeep.install.installation import (
@@ -103,6 +106,17 @@ async def install(installation: Installation) -> Installed:
         reason = (result.stderr.strip().splitlines() or [tr("no output")])[-1]
         raise installation.failure(tr("the bundled server does not run there: {reason}", reason=reason))
     return installed
+
+
+@asynccontextmanager
+async def temporary_copy(installation: Installation) -> AsyncIterator[Installed]:
+    """Puts the server into a temporary folder of the host, for a trial before anything is installed."""
+    host, program = installation.host, _program(installation)
+    folder = (await host.run(invocation("install/trialfolder"))).stdout.strip()
+    try:
+        yield _installed(program, await condaforge.copy(program, host, folder, installation.note))
+    finally:
+        await host.run(shlex.join(["rm", "-rf", folder]), check=False)
 
 
 async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed:

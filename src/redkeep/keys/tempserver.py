@@ -54,6 +54,8 @@ class Binary:
 
     path: Path
     engine: Engine
+    #: the lines of a node's modules.conf on this machine (``load_lines`` in model/modules.py)
+    modules: tuple[str, ...] = ()
 
 
 async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") -> Binary:
@@ -194,7 +196,7 @@ class TemporaryServer:
         where = tr("{engine}, log in {path}", engine=self.binary.engine, path=self.folder / LOG)
         offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
         if re.search(r"The RDB file contains (AUX )?module data", log):
-            what = reason = tr("the data needs a module, and Redkeep loads none")
+            what = reason = tr("the data needs a module that the temporary server lacks")
             hint = tr("load it with a server that has the same modules as the one that wrote it")
         return LoadFailed(what, where=where, next=hint, offset=offset, reason=reason)
 
@@ -227,9 +229,7 @@ async def run_temporary_server(
     try:
         (folder / _SOCKET).unlink(missing_ok=True)
         log_start = (folder / LOG).lstat().st_size if (folder / LOG).exists() else 0
-        process = await start_confined(
-            folder, binary, (str(binary.path), "-"), _configuration(binary.engine, load)
-        )
+        process = await start_confined(folder, binary, (str(binary.path), "-"), _configuration(binary, load))
         server = TemporaryServer(folder, binary, process, descriptor, log_start)
         try:
             await _wait_until_loaded(server, emit)
@@ -258,8 +258,10 @@ def _chown_to_nobody(folder: Path) -> int:
     return user
 
 
-def _configuration(engine: Engine, load: LoadOptions) -> str:
+def _configuration(binary: Binary, load: LoadOptions) -> str:
+    engine = binary.engine
     lines = [
+        *binary.modules,
         "port 0",
         f"unixsocket ./{_SOCKET}",
         "unixsocketperm 700",

@@ -27,6 +27,12 @@ _NOT_DAMAGED = re.compile(
     r"Can't handle RDB format version|Unrecoverable error: corrupted cluster config file"
     r"|(?:Fatal error|Can't open the append-only file).*: (?:Permission denied|Read-only file system)"
 )
+#: ``lacked_module`` in hostscripts/gate/modules.sh has the errors about data. Modules name their commands like JSON.SET.
+_LACKS_MODULE = re.compile(
+    r".*The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
+    r"|Module \S+ (?:failed to load|initialization failed|does not export)|Can't load module from"
+    r"|Aborting \w+ startup because of ACL errors.*'[+-]\w+\.[\w.|]+'"
+)
 
 
 class LoadFailure(Value):
@@ -34,6 +40,7 @@ class LoadFailure(Value):
     error: str
     #: whether the data files are damaged, which ``redkeep salvage`` can repair
     damaged: bool
+    lacks_module: bool = False
 
 
 def load_failure(lines: Sequence[str]) -> LoadFailure | None:
@@ -46,9 +53,17 @@ def load_failure(lines: Sequence[str]) -> LoadFailure | None:
         elif match := _WARNING.match(line):
             starts[-1].append(match[1].strip())
     for warnings in reversed(starts[-2:]):
-        for pattern in (_NOT_DAMAGED, _DAMAGED):
+        for pattern in (_LACKS_MODULE, _NOT_DAMAGED, _DAMAGED):
             if error := next(filter(pattern.match, warnings), None):
                 # Leave out the advice to run a tool by hand.
-                text = re.sub(r": make a backup of your AOF file.*|\. You can: 1\).*", "", error)
-                return LoadFailure("".join(filter(str.isprintable, text[:300])), pattern is _DAMAGED)
+                text = re.sub(
+                    r".*(?=The RDB file contains)|: make a backup of your AOF file.*|\. You can: 1\).*",
+                    "",
+                    error,
+                )
+                return LoadFailure(
+                    "".join(filter(str.isprintable, text[:300])),
+                    pattern is _DAMAGED,
+                    pattern is _LACKS_MODULE,
+                )
     return None

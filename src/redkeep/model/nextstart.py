@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
+from redkeep.model.modules import ModuleFile
 from redkeep.model.values import Value
 
 #: The lines of a configuration file that CONFIG GET does not know: loadServerConfigFromString in config.c.
@@ -35,3 +36,5 @@ class NextStart(Value):
     awaiting_room: frozenset[str] = frozenset()
     #: whether a node of the host has replaced a server that was set up by hand
     taken_over: bool = False
+    #: path -> each file that a server's modules.conf names
+    module_files: Mapping[str, ModuleFile] = field(default_factory=dict)

@@ -18,6 +18,7 @@ from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.engine import Engine
 from redkeep.model.hostfirewall import HostFirewall
 from redkeep.model.kept import KeptCopy, oldest_first, with_missed_restores, with_valid_forks
+from redkeep.model.modules import LoadedModule
 from redkeep.model.neighbours import Neighbour
 from redkeep.model.nextstart import NextStart
 from redkeep.model.process import ProcessFacts
@@ -187,6 +188,12 @@ class NodeView(Value):
     keys: int = 0
     certificate: str = ""  # SHA-256 of the certificate (DER) that the node presented; empty without TLS
     peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty if the Sentinel reports none
+    #: without the engine's built-in ones
+    modules: tuple[LoadedModule, ...] = ()
+
+    @property
+    def module_names(self) -> frozenset[str]:
+        return frozenset(module.name for module in self.modules)
 
     @property
     def monitored_addresses(self) -> dict[str, Address]:

@@ -10,6 +10,7 @@ from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.files import RemoteFile
+from redkeep.model.modules import modules_conf
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.serverdefaults import EngineDefaults
 from redkeep.model.tlsstage import (
@@ -173,6 +174,7 @@ def _desired_state(inputs: ComposeInputs) -> Desired:
         tls_stage=inputs.identity.tls_stage,
         tls_goal=inputs.tls_goal,
         twins=tuple(_twins(inputs)),
+        modules=inputs.identity.modules,
     )
 
 
@@ -194,7 +196,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = inputs.layout, inputs.installed.get(name)
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
-        RemoteFile(layout.gate, script("gate").encode(), 0o755),
+        RemoteFile(layout.gate, script("gate", modules=bool(inputs.identity.modules)).encode(), 0o755),
         RemoteFile(layout.switchover, script("switchover").encode(), 0o755),
         RemoteFile(layout.crashed, script("crashed").encode(), 0o755),
         RemoteFile(layout.keep, script("keep").encode(), 0o755),
@@ -296,6 +298,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
         placed.ports[0], host.bind, host.announce, host.client_announce, inputs.tls, placed.tls_stage
     )
     gate_rules = gate_acl_rules(engine, spec.mode, sentinel=sentinel)
+    modules = [module for module in inputs.identity.modules if placed.host in module.paths and not sentinel]
     settings: dict[str, str] = {}
     defaults: dict[str, str] = {}
     asked = inputs.engine_defaults.get(installed)
@@ -327,6 +330,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
             gate_rules=gate_rules,
             application=spec.application,
             hosts_alert=spec.hosts_alert,
+            modules=modules,
         )
         settings = redisconf.server_settings(
             spec,
@@ -357,11 +361,12 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
         if spec.mode != "cluster" and (primary := _primary_address(inputs)) != inputs.announced(placed):
             initial_config += f"replicaof {primary[0]} {primary[1]}\n"
     owner = layout.user or "root"
-    files = []
+    # This file comes first, because the others can name a module's commands and settings.
+    files = [RemoteFile(paths.modules, modules_conf(modules, placed.host).encode(), 0o644)] if modules else []
     if users and spec.endpoint:
         users = (*users, proxy_user(engine, secrets, sentinel=sentinel))
     if users:
-        users += account_users(spec, engine, secrets, sentinel=sentinel)
+        users += account_users(spec, engine, secrets, sentinel=sentinel, modules=modules)
         users = (*users, *inputs.unmanaged_users.get(placed.name, ()))
         files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
     if not sentinel:

@@ -24,6 +24,7 @@ from redkeep.planning.hostfiles.acl import users_to_keep
 from redkeep.planning.hostfiles.iptables import uses_iptables
 from redkeep.planning.identity import Identity, gains_sentinels, identities
 from redkeep.planning.memorylimit import limit_until_spread, running_limit
+from redkeep.planning.modules.wanted import wanted_modules
 from redkeep.planning.observation import Credentials, Observation
 from redkeep.planning.oldservers.sharedlogin import needs_shared_login
 from redkeep.planning.outline import Outline, outline
@@ -141,6 +142,7 @@ def compose_inputs(
         tls_stage=tls.stage,
         software=outlined.engine_record,
         proxies=proxies,
+        modules=wanted_modules(spec, membership, Observed(hosts, seen.nodes), seen.module_trials),
     )
     unreachable_removed = [host for host in membership.removed_hosts if host not in reachable]
     partner = Partner.read(seen.unfinished) if request.admits_partner else None

@@ -12,6 +12,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.model.hostfirewall import Opening
+from redkeep.model.modules import Module
 from redkeep.model.plan import Step
 from redkeep.model.serverdefaults import EngineDefaults
 from redkeep.model.tlsstage import (
@@ -124,6 +125,7 @@ class Desired(Value):
     #: as in ``Request``, without the hosts that have their package
     packages: Mapping[str, str] = field(default_factory=dict)
     renews_proxies: bool = False
+    modules: tuple[Module, ...] = ()
 
     @property
     def servers(self) -> tuple[DesiredNode, ...]:

@@ -19,6 +19,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.formats import VERSION, Document, Format
+from redkeep.model.modules import Module
 from redkeep.model.privateranges import is_private
 from redkeep.model.proxy import ProxyRecord
 from redkeep.model.tlsstage import (
@@ -51,8 +52,8 @@ IDENTITY = Format(
     tr("the list of members"),
     tr("rename the file to identity.damaged, then {command}"),
     repair_command="apply",
-    current=2,
-    migrations={0: _from_format_0, 1: dict},
+    current=3,
+    migrations={0: _from_format_0, 1: dict, 2: dict},
     is_format_0=lambda record: "engine" in record,
 )
 
@@ -88,6 +89,8 @@ class Identity(Value):
     proxies: Mapping[str, ProxyRecord] = field(default_factory=dict)
     #: Only a record with this value has format 2, because an older Redkeep would use the wrong ports.
     tls_stage: TlsStage = ""
+    #: Only a record with modules has format 3, because an older Redkeep would start servers without them.
+    modules: tuple[Module, ...] = ()
 
     @classmethod
     def of(
@@ -133,7 +136,10 @@ class Identity(Value):
             record["proxies"] = {host: proxy.as_json() for host, proxy in proxies.items()}
         if not self.tls_stage:
             del record["tls_stage"]
-            record[VERSION] = 1
+        if modules := record.pop("modules"):
+            record["modules"] = [module.as_json() for module in modules]
+        else:
+            record[VERSION] = 2 if self.tls_stage else 1
         return json.dumps(
             IDENTITY.numbered(record), default=sorted, sort_keys=True
         )  # sets become sorted lists
@@ -197,6 +203,7 @@ class Identity(Value):
             EngineRecord.from_document(data["software"]) if "software" in data else None,
             {str(host): ProxyRecord.from_document(proxy) for host, proxy in data.get("proxies", {}).items()},
             TLS_STAGES[TLS_STAGES.index(data.get("tls_stage", ""))],
+            tuple(map(Module.from_document, data.get("modules", ()))),
         )
 
 
@@ -405,6 +412,11 @@ def stored_engine(hosts: Mapping[str, HostFacts | Unreachable]) -> EngineRecord 
     """Returns the newest record of the chosen engine."""
     newest = max(identities(hosts).values(), key=attrgetter("serial"), default=None)
     return newest.software if newest else None
+
+
+def stored_modules(hosts: Mapping[str, HostFacts | Unreachable]) -> tuple[Module, ...]:
+    newest = max(identities(hosts).values(), key=attrgetter("serial"), default=None)
+    return newest.modules if newest else ()
 
 
 def stored_proxies(hosts: Mapping[str, HostFacts | Unreachable]) -> Mapping[str, ProxyRecord]:

@@ -7,6 +7,7 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.model.engine import Engine, EngineRequest, Installed
+from redkeep.model.modules import ModuleTrial
 from redkeep.model.process import ProcessFacts
 from redkeep.model.serverdefaults import EngineDefaults
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
@@ -35,6 +36,7 @@ class Observation(Value):
     proxies: ProxyFacts = field(default_factory=ProxyFacts)
     #: what trial servers have answered
     engine_defaults: Mapping[Installed, EngineDefaults] = field(default_factory=dict, repr=False)
+    module_trials: Mapping[str, ModuleTrial] = field(default_factory=dict)
     #: While no host in the file has a record: the members that this computer's earlier hosts have recorded, or that the
     #: old servers of a takeover report. Without such members, the earlier hosts that do not answer.
     found_members: StoredMembership | None = None

@@ -23,6 +23,7 @@ from redkeep.planning.upgrade import awaits_engine
 _FILE_DESCRIPTIONS = {
     "managed.conf": tr_in("files", "settings"),
     "users.acl": tr("users and passwords"),
+    "modules.conf": tr("modules"),
     "gate.env": tr("addresses of the other nodes"),
     "identity": tr("the list of members"),
     "secrets.json": tr("passwords"),

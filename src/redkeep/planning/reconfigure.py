@@ -19,6 +19,7 @@ from redkeep.planning.edits.settings import PERSISTENCE, differing_settings
 from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings
+from redkeep.planning.modules.running import module_reason
 from redkeep.planning.provision import is_displaced
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import update_reason, upgrade_reason, with_package_steps
@@ -45,7 +46,7 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
                 "its data folder was deleted or moved, so it cannot save. Its keys are kept"
             )
             continue
-        if reason := upgrade_reason(desired, observed, node, view):
+        if reason := upgrade_reason(desired, observed, node, view) or module_reason(desired, node, view):
             restarts[node.name] = reason
             continue  # the restart loads all settings, and the old engine might not support the new ones
         if acl_changes(node.acl, view.acl, view.engine) or removed_accounts(node.acl, view.acl):

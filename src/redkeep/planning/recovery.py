@@ -20,6 +20,7 @@ from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
 from redkeep.model.topology import Address, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.health.modules import ADD_TO_FILE
 from redkeep.planning.identity import identities
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import decides_alone, votes
@@ -257,6 +258,17 @@ def silent_copies(desired: Desired, observed: Observed, node: DesiredNode) -> li
 
 def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure: LoadFailure) -> Remedy:
     """Returns what to do about a server that cannot load its files."""
+    if failure.lacks_module:
+        problem = tr(
+            '{node} cannot start, because a module is missing. Its log says: "{error}"',
+            node=node.name,
+            error=failure.error,
+        )
+        if desired.modules:
+            return Remedy(
+                problem, Advice(tr("To try the modules' files, and to load them again"), Run("apply"))
+            )
+        return Remedy(problem, Advice(ADD_TO_FILE, Run("apply").conditional))
     problem = tr('{node} cannot load its files. Its log says: "{error}"', node=node.name, error=failure.error)
     if not failure.damaged:
         return Remedy(problem, Advice(tr("for the fix"), Run("check")))

@@ -259,6 +259,8 @@ def promotion_obstacles(
         )
     if setting := setting_against_promotion(desired, view, named=named):
         yield tr("must not be promoted ({setting})", setting=setting)
+    if lacking := primary_view.module_names - view.module_names:
+        yield tr("lacks the module {modules}", modules=", ".join(sorted(lacking)))
     if not one_way and not primary_view.engine.loads_from(view.engine):
         yield tr(
             "runs {engine}, and {primary_engine} cannot load its data afterwards",

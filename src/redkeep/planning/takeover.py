@@ -38,7 +38,6 @@ from redkeep.planning.oldservers.obstacles import (
     IN_CONTAINER,
     cannot_take_over,
     leave_supervisor,
-    modules_of,
     obstacles,
 )
 from redkeep.planning.oldservers.peeraddresses import check_peer_addresses
@@ -193,7 +192,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         reasons = list(_supervisor_obstacles(process))
         if old := observed.views.get(name):
             # ``find_members`` has checked the Cluster's shape. After a switchover, nodes list it wrongly for a while.
-            reasons += obstacles(replace(old, cluster=None), modules_of(old))
+            reasons += obstacles(replace(old, cluster=None), old.module_names)
         if reasons:
             only_supervised = (
                 len(reasons) == 1

@@ -18,6 +18,7 @@ from redkeep.model.finding import by_key, listed
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.modules.running import awaits_modules
 from redkeep.planning.placing.placement import host_of
 
 
@@ -71,12 +72,14 @@ def _same_version(engine: Engine, other: Engine) -> bool:
 
 
 def awaits_engine(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
-    """Whether the node's engine will be replaced. Its new configuration files are then written only at that restart.
+    """Whether the node gets another engine or untested modules. Its new files are then written only at that restart.
 
     So if the node crashes earlier, it starts again with the old engine and the old files.
     """
     view = observed.views.get(node.name)
-    return view is not None and bool(upgrade_reason(desired, observed, node, view))
+    return view is not None and (
+        bool(upgrade_reason(desired, observed, node, view)) or awaits_modules(desired, observed, node)
+    )
 
 
 def replaced_files(observed: Observed, node: DesiredNode) -> tuple[str, ...]:

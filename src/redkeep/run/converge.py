@@ -30,6 +30,7 @@ ONE_BY_ONE = frozenset(
 MAX_PARALLEL = 64
 #: Maximum number of runs of one step. If a step is planned more often, another stage keeps undoing it.
 _MAX_RUNS = 2
+_AGAIN_AFTER_RESTARTS = ("prepare-host:", "write-files:", "set-users:")
 
 C = TypeVar("C")
 
@@ -112,4 +113,8 @@ async def converge(
         elif stage.name == "move":  # a lower ``maxmemory: auto`` has waited for it
             moves |= ids
             runs = Counter({i: count for i, count in runs.items() if i in moves})
+        elif (
+            stage.name == "restart"
+        ):  # new modules become usable afterwards, which changes the same files again
+            runs = Counter({i: count for i, count in runs.items() if not i.startswith(_AGAIN_AFTER_RESTARTS)})
         current = await observe(stage.name)

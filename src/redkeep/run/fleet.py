@@ -31,7 +31,7 @@ from redkeep.planning.nextstart import defers_unknown_settings
 from redkeep.planning.placing.placement import PlacedNode
 from redkeep.wire.client import Client, Login, Opener
 from redkeep.wire.nodeview import observe, unreachable
-from redkeep.wire.replies import flat_map
+from redkeep.wire.replies import flat_map, module_list
 from redkeep.wire.tls import client_context
 
 #: Seconds a server may take to answer before it counts as unreachable.
@@ -195,6 +195,9 @@ class Fleet:
                 view = replace(
                     view, config={**view.config, **flat_map([word for a in answers for word in a])}
                 )
+            if view.modules:  # INFO has no paths
+                (listed,) = await client.pipeline([("MODULE", "LIST")])
+                view = replace(view, modules=module_list(listed)) if isinstance(listed, list) else view
             return view
         except WireError as error:
             self.drop(node)

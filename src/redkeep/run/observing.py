@@ -244,6 +244,12 @@ async def _read_nodes(
     seen = replace(seen, promoted=promoted_node(session.local_state, session.unfinished, observed))
     if not request.tries_settings:
         return seen
+    if spec.modules:
+        hosts = {n.host: observed.facts[n.host] for n in draft.servers if n.host in observed.facts}
+        trials = await session.trials.modules.on_hosts(
+            spec.modules, hosts, seen.engine_request, seen.installed
+        )
+        seen = replace(seen, module_trials=trials)
     await session.trials.ask_defaults(draft, observed, seen.installed)
     if session.trials.defaults == seen.engine_defaults:
         return seen

@@ -24,7 +24,7 @@ from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.oldservers.members import existing_members, first_nodes, local_address, reported_nodes
-from redkeep.planning.oldservers.obstacles import USES_TLS, cannot_take_over, modules_of, obstacles
+from redkeep.planning.oldservers.obstacles import USES_TLS, cannot_take_over, obstacles
 from redkeep.planning.oldservers.sharedlogin import predates_users
 from redkeep.planning.oldservers.sockets import socket_path
 from redkeep.planning.oldservers.starters import OldServer, find_starters, own_unit
@@ -34,7 +34,7 @@ from redkeep.planning.takeover import cannot_log_in
 from redkeep.run.fleet import NODE_TIMEOUT, Fleet
 from redkeep.wire.client import Client, Login
 from redkeep.wire.nodeview import observe, unreachable
-from redkeep.wire.replies import flat_map, info
+from redkeep.wire.replies import info, module_list
 
 Views = Mapping[str, NodeView | Unreachable]
 
@@ -100,7 +100,9 @@ async def find_members(
         if isinstance(view, Unreachable):
             if port_of(name) == spec.port:
                 raise cannot_log_in(name, view)
-        elif (not members or name in members.nodes) and (why := "; ".join(obstacles(view, modules_of(view)))):
+        elif (not members or name in members.nodes) and (
+            why := "; ".join(obstacles(view, view.module_names))
+        ):
             raise cannot_take_over(spec, answering, name, why)
     if not any(port_of(name) == spec.port for name in views):
         return None  # ``old_nodes`` reports the wrong port
@@ -123,13 +125,13 @@ async def with_details(
 
 
 async def _with_details(client: Client, view: NodeView) -> NodeView:
-    """Adds ``INFO commandstats``, which plain INFO omits, and the names of all modules."""
+    """Adds ``INFO commandstats``, which plain INFO omits, and the modules, which the INFO of Redis 5 omits."""
     if view.role == "sentinel":
         return view
     stats, modules = await client.pipeline([("INFO", "commandstats"), ("MODULE", "LIST")])
     details = info(stats) if isinstance(stats, bytes) else {}
     if isinstance(modules, list):
-        details["modules"] = " ".join(flat_map(module[:2])["name"] for module in modules)
+        view = replace(view, modules=module_list(modules))
     # Redis 6.0 lets every user use all channels. Later versions need a rule for that.
     users = tuple(f"{line} &*" for line in view.acl) if predates_users(view) else view.acl
     return replace(view, info={**view.info, **details}, acl=users)

@@ -140,6 +140,7 @@ async def _view(client: Client, answers: Answers) -> NodeView:
         certificate=client.certificate,
         peer_password=password_digest,
         announce=announce,
+        modules=replies.info_modules(raw_info),
     )
 
 

@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Any
 
 from redkeep.errors import ReplyError
+from redkeep.model.modules import BUILT_IN, LoadedModule
 from redkeep.model.slots import SlotRange
 from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLine, SentinelEntry, SentinelPeer
 
@@ -35,6 +36,24 @@ def integer(value: str | int) -> int:
 def info(reply: Any) -> dict[str, str]:
     """Parses INFO into one flat mapping, without the section headers."""
     return dict([line.split(":", 1) for line in text(reply).splitlines() if ":" in line and line[0] != "#"])
+
+
+def info_modules(reply: Any) -> tuple[LoadedModule, ...]:
+    """Finds the modules in INFO, where they all have the same key. Leaves out the built-in ones."""
+    found = re.findall(r"^module:name=([^,\r\n]+),ver=(-?\d{1,10})", text(reply), re.MULTILINE)
+    return tuple(LoadedModule(name, int(version)) for name, version in sorted(found) if name not in BUILT_IN)
+
+
+def module_list(reply: Any) -> tuple[LoadedModule, ...]:
+    """Parses MODULE LIST. Leaves out the built-in modules."""
+    entries = (dict(zip(map(text, entry[::2]), entry[1::2], strict=True)) for entry in reply)
+    modules = (
+        LoadedModule(
+            text(e["name"]), int(e["ver"]), text(e.get("path", "")), tuple(map(text, e.get("args", ())))
+        )
+        for e in entries
+    )
+    return tuple(sorted((m for m in modules if m.name not in BUILT_IN), key=lambda m: m.name))
 
 
 def seconds(reply: Any) -> float:

@@ -62,6 +62,8 @@ _RULES_BY_KIND: dict[Kind, set[str]] = {
     "replica-differs": {"replica-differs"},
     "slots-open": {"slots-open"},
     "network-cut": set(),
+    "module-file": set(),
+    "module-missing": set(),
     "clear-clients-lost": set(),
     "clock-wrong": {"clock-skew"},
     "backup-lost": set(),

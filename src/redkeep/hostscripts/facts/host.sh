@@ -160,3 +160,4 @@ echo @replaced; echo "$processes"
 # shellcheck disable=SC2086 # a list of words
 [ -z "$maps" ] || grep -sHE '^[^ ]+ ..x. .* /[^:]* \(deleted\)$' $maps
 #include facts/nextstart.sh
+#include facts/modules.sh

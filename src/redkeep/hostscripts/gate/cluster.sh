@@ -95,6 +95,9 @@ appendonly no
 daemonize no
 supervised no
 CONF
+#if modules
+    module_lines "$NODE" >>voter.conf
+#end
     env -u NOTIFY_SOCKET "$SERVER" "$PWD/voter.conf" </dev/null >>voter.log 2>&1 &
     VOTER_PID=$!
     echo "$VOTER_PID" >voter.pid

@@ -104,6 +104,9 @@ read_load_error() {
     size=$(stat -c %s server.log 2>/dev/null) && size=$((size - $1)) && ((0 < size && size < 65536)) || return 1
     list_files
     for file in "${FILES[@]}"; do [ ! "$file" -nt server.log ] || return 1; done
+#if modules
+    if lacked_module "$size"; then return 1; fi
+#end
     LOAD_ERROR=$(tail -c "$size" server.log | grep -aE -m 1 "$errors|Ready to accept")
     [[ $LOAD_ERROR != *"Ready to accept"* ]] || LOAD_ERROR=
     LOAD_ERROR=${LOAD_ERROR#* [#*] } LOAD_ERROR=${LOAD_ERROR:0:300}

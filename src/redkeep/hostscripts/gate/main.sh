@@ -65,6 +65,9 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/after.sh
 #include gate/cluster.sh
 #include gate/growth.sh
+#if modules
+#include gate/modules.sh
+#end
 # ---------------------------------------------------------------- main
 
 # gate: exits with 0 once the server may start.
@@ -81,6 +84,9 @@ gate() {
     fi
     load_state
     read_disk
+#if modules
+    drop_module_data
+#end
     start_refilled
     start_restored
     if [ "$MODE" = cluster ]; then
@@ -156,5 +162,8 @@ wait_for_address
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 remove_leftovers # first, because they can fill the disk
 read_form
+#if modules
+write_modules
+#end
 
 gate

@@ -10,6 +10,7 @@ from math import ceil
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
+from redkeep.model.deploymentfile.modules import module_problems
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.topology import BUS_OFFSET
@@ -28,6 +29,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield from _endpoint_problems(spec)
     yield from _access_problems(spec)
     yield from _account_problems(spec)
+    yield from module_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
         hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
         yield Problem(

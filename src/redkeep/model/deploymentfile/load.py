@@ -19,6 +19,7 @@ from redkeep.model.deploymentfile.punctuation import TAB_WIDTHS, key_name, tidy
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.spelling import respell
 from redkeep.model.deploymentfile.yamltext import Document, Problem, check_length, read
+from redkeep.model.modules import MAKERS_FILES
 
 
 def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:
@@ -105,6 +106,9 @@ def _validate(document: Document) -> tuple[Spec, Document]:
 def json_schema() -> dict[str, Any]:
     schema = Spec.model_json_schema(mode="validation")
     schema["properties"]["hosts"]["items"] = {"anyOf": [{"$ref": "#/$defs/HostSpec"}, {"const": LOCAL}]}
+    schema["properties"]["modules"]["items"] = {
+        "anyOf": [{"$ref": "#/$defs/ModuleSpec"}, {"enum": [*MAKERS_FILES]}]
+    }
     schema["patternProperties"] = {"^x-": {"description": "Ignored. A place for YAML anchors."}}
     schema["title"] = "Redkeep deployment file"
     schema["description"] = "What to deploy, and on which hosts."

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.problems import NO_MODULES, BadValue, Conflicts
+from redkeep.model.deploymentfile.problems import BadValue, Conflicts
 from redkeep.model.deploymentfile.yamltext import Problem
 
 #: Setting that Redkeep writes -> the key of the deployment file that controls it (empty if no single key does).
@@ -46,6 +46,8 @@ _KEYS_FOR_PURPOSE = {
     "requirepass": "passwords.app",
     "user": "accounts",
     "aclfile": "accounts",
+    "loadmodule": "modules",
+    "enable-module-command": "modules",
 }
 
 #: Old name -> new name; all supported servers accept both. We convert to the new name, or else one setting could
@@ -60,7 +62,8 @@ _OLD_NAMES = {
     "min-slaves-max-lag": "min-replicas-max-lag",
 }
 
-_SETTING_NAME = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
+#: The setting of a module can have a dot: json.max-document-size.
+_SETTING_NAME = re.compile(r"[a-z][a-z0-9.-]{0,63}", re.ASCII)
 
 
 def validate(value: Any) -> dict[str, str]:
@@ -113,8 +116,6 @@ def _problem(name: str, value: Any) -> Problem | None:
     if name == "unixsocketgroup" and value != "" and not is_group_name(str(value)):
         what = tr("not the name of a group: {value}", value=str(value)[:80])
         return Problem((name,), what, tr("write it like {example}", example="www-data"))
-    if name in ("loadmodule", "enable-module-command"):
-        return Problem((name,), tr("{name} is not supported", name=name), NO_MODULES)
     if re.fullmatch(r"tls-(client-|ca-)?(cert|key)-(file|dir)", name):
         return Problem(
             (name,),

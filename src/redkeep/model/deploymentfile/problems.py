@@ -34,8 +34,6 @@ _EXPECTED_TYPES = {
     "model_attributes_type": tr("a mapping (key: value)"),
 }
 
-NO_MODULES = tr("remove it: Redkeep loads no modules, such as JSON, search or Bloom")
-
 
 class BadValue(ValueError):
     """A value that a validator refuses: what is wrong, and what to write instead."""
@@ -76,8 +74,7 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
     if kind == "extra_forbidden":
         section = (path[0], *path[2:-1]) if path[0] == "accounts" else path[:-1]  # without the account's name
         known = valid_keys.get(".".join(p for p in section if isinstance(p, str)), ())
-        hint = NO_MODULES if "module" in name else did_you_mean(name, known)
-        return Problem(path, tr("unknown key: {name}", name=name), hint)
+        return Problem(path, tr("unknown key: {name}", name=name), did_you_mean(name, known))
     if kind == "missing":
         return Problem(
             path,

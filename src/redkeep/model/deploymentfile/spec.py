@@ -17,6 +17,7 @@ from redkeep.model.deploymentfile.affects import ALL_HOSTS, EACH_HOST, MEMBERS, 
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.endpoint import EndpointSpec
 from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
+from redkeep.model.deploymentfile.modules import ModuleSpec
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.risks import ACCEPTED_BY_TRUE, RiskName
@@ -58,6 +59,11 @@ class Spec(SpecModel):
         json_schema_extra=_without_default,
         description="The server software. Default: the first apply chooses a supported package, else a bundled "
         "server, else a build from source; on the host `local`, the bundled valkey.",
+    )
+    modules: Annotated[tuple[ModuleSpec, ...], ALL_HOSTS] = Field(
+        default=(),
+        description="Modules that every server loads: json, search, bloom, timeseries, or {path: FILE, args: []}. "
+        "Their files must be on the hosts. A module cannot be removed.",
     )
     shards: Annotated[StrictInt, Field(ge=1, le=1000), ALL_HOSTS | MEMBERS] = Field(
         default=1,

@@ -48,6 +48,8 @@ class _Speller:
             return None
         if path == ("accept_risk",) and yes_or_no(str(value)) is None:
             kind = tuple[RiskName, ...]
+        if path[::2] == ("modules", "args") and len(path) == 3 and isinstance(value, str | int):
+            value = tuple(re.split(r",?\s+", plain(str(value))))  # as in a line `loadmodule`
         if get_origin(kind) is tuple:
             if isinstance(value, str):  # one item, or several with commas, without brackets
                 items = _BETWEEN_PATTERNS.split(value) if path[-1] in FREE_TEXT else plain(value).split(",")

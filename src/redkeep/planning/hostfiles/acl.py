@@ -34,9 +34,11 @@ from typing import TYPE_CHECKING
 from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.engine import Capability, Engine
+from redkeep.model.modules import Module
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.quoting import acl_word
+from redkeep.planning.modules.rights import module_rules
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.application import Application
@@ -173,13 +175,15 @@ def server_users(
     gate_rules: str,
     application: Application | None = None,
     hosts_alert: bool = False,
+    modules: Sequence[Module] = (),
 ) -> tuple[str, ...]:
     """Returns the lines of a server's aclfile. ``gate_rules`` are the rules of the user ``gate``."""
     # Imported here because it imports pydantic, which redkeep watch avoids.
     from redkeep.model.deploymentfile.application import Application
 
     application = application or Application()
-    app_rules, channels = with_all_channels(application.rules(engine), engine, mode)
+    rules = (*application.rules(engine), *module_rules(modules, application.deny))
+    app_rules, channels = with_all_channels(rules, engine, mode)
     sentinel_rules = _SENTINEL_ON_SERVER_RULES
     if engine.supports(Capability.SENTINEL_COORDINATED):
         # With SENTINEL FAILOVER name COORDINATED, the primary does the switchover (seen in the ACL LOG of Valkey 9.1).
@@ -430,7 +434,8 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
     The set is needed because older servers print single commands in an order that changes at every start. If
     ``engine`` is given, the tuple has the allowed commands instead of the categories.
     """
-    normalized = [_SYNONYMS.get(word, word) for word in words]
+    # Servers print the commands of a module as that module spells them.
+    normalized = [word.lower() if word[0] in "+-" else _SYNONYMS.get(word, word) for word in words]
     rules = [word for word in normalized if word not in _IGNORED_WORDS]
     if any(rule.startswith("+sentinel|") for rule in rules):
         return (), _sentinel_commands(rules)

@@ -8,7 +8,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   bin/alerts, alerts/       looks for trouble and sends messages; its settings and the recipients' URLs
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
-  6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
+  6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env, modules.conf
   6379/data/                the server's files: node.conf, nodes.conf, dump.rdb, appendonlydir
                             with data_dir, a link to DATA_DIR/<deployment>/6379/data (planning/datadisk.py)
   sentinel-26379/...        the same for a Sentinel, whose data/sentinel.conf Redkeep writes only once
@@ -71,6 +71,7 @@ class NodePaths(Value):
     managed = _Path("{folder}/conf/managed.conf")
     acl = _Path("{folder}/conf/users.acl")
     gate_env = _Path("{folder}/conf/gate.env")
+    modules = _Path("{folder}/conf/modules.conf")
     #: Settings for one start, and the mark of such a start (``hostscripts/resume/``).
     start_config = _Path("{folder}/data/start.conf")
     resumes = _Path("{folder}/data/gate.resumes")
@@ -91,7 +92,7 @@ class NodePaths(Value):
     @property
     def files(self) -> tuple[str, ...]:
         """The node's files that Redkeep writes and checks for changes."""
-        return (self.managed, self.acl, self.gate_env, self.unit_file)
+        return (self.managed, self.acl, self.gate_env, self.modules, self.unit_file)
 
 
 class Layout(Value):

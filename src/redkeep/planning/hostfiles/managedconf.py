@@ -79,7 +79,7 @@ def saved_settings(facts: HostFacts | None, paths: NodePaths) -> SavedSettings:
 @lru_cache(maxsize=512)
 def _parse(text: str) -> SavedSettings:
     values: dict[str, str] = {}
-    line = re.compile(r"^([a-z][a-z0-9-]*) (.*)$", re.MULTILINE)
+    line = re.compile(r"^([a-z][a-z0-9.-]*) (.*)$", re.MULTILINE)
     for name, written in line.findall(text):
         earlier = f"{values[name]} " if name in _WORDS_PER_LINE and values.get(name) else ""
         values[name] = earlier + unquote(written)

@@ -11,12 +11,11 @@ from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.migrateadvice import migrate_instead, source_url
+from redkeep.model.modules import BUILT_IN
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import BUS_OFFSET, ClusterView, NodeView
 from redkeep.planning.placing.placement import host_of, port_of
 
-#: Redis 8 and Valkey 9.1 list these parts of themselves as modules.
-_BUILT_IN_MODULES = frozenset({"vectorset", "lua"})
 #: Fewer primaries have no majority for a failover.
 _MIN_SHARDS = 3
 USES_TLS = tr("it uses TLS")
@@ -36,7 +35,7 @@ def obstacles(view: NodeView, modules: Iterable[str]) -> Iterator[str]:
         yield tr("it has no TCP port")
     if _hides_commands(view):
         yield tr("this Redis user is not allowed to run ACL and CONFIG, or rename-command hides them")
-    if loaded := sorted(set(modules) - _BUILT_IN_MODULES):
+    if loaded := sorted(set(modules) - BUILT_IN):
         yield tr("it has modules ({loaded})", loaded=", ".join(loaded))
     if len(view.monitored) > 1:
         yield tr(
@@ -130,12 +129,6 @@ def replica_counts(cluster: ClusterView) -> list[int]:
     return [replicas[n.id] for n in cluster.nodes if n.slots]
 
 
-def modules_of(view: NodeView) -> list[str]:
-    """Returns the modules that ``run/oldnodes.py`` has added to the view, or else the last one in INFO."""
-    last = view.info.get("module", "").partition(",")[0].removeprefix("name=")
-    return view.info.get("modules", last).split()
-
-
 def cannot_take_over(
     spec: Spec, views: Mapping[str, NodeView], name: str, why: str, step: str = ""
 ) -> RefusedError:
@@ -144,7 +137,7 @@ def cannot_take_over(
     if view := views.get(name):
         logins = for_each("--ssh", (host.ssh for host in spec.hosts if not host.is_local))
         init = Run("init", "--force", "--from", source, *logins)
-        step = step or way_to_take_over(view, modules_of(view), spec.port, init)
+        step = step or way_to_take_over(view, view.module_names, spec.port, init)
     return RefusedError(
         tr("Redkeep cannot take over {name}: {why}; nothing was changed", name=name, why=why),
         where=name,

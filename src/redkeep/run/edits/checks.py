@@ -24,6 +24,7 @@ from redkeep.planning.edits.limits import Clients, limit_problems
 from redkeep.planning.edits.replay import replay_problems
 from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.hostfiles import acl
+from redkeep.planning.modules.refusals import module_refusals
 from redkeep.planning.provision import changed_files
 from redkeep.planning.upgrade import awaits_engine
 from redkeep.run.session import Session
@@ -37,6 +38,9 @@ _OWN_USERS = (acl.ADMIN, acl.REPLICATION, acl.SENTINEL, acl.GATE, acl.WATCH, acl
 async def require_harmless(deployment: Session, state: State) -> None:
     """Raises ``EngineError`` for what the engine refuses, and else ``RefusedError``. The error names all wrong lines."""
     desired, observed = state.desired, state.observed
+    _refuse(
+        deployment, RefusedError, module_refusals(state)
+    )  # first, because all other trials need the modules
     invalid, empty_bytes = [problem async for problem in _refused_accounts(deployment, state)], 0
     for node in desired.servers:
         # A trial server must not take the socket of a real one.
@@ -80,15 +84,17 @@ async def require_harmless(deployment: Session, state: State) -> None:
         n for n, view in desired.answering_servers(observed) if "databases" in edited_settings(n, view)
     )
     clients = await application_clients(deployment, resized)
+    harmful = (*limit_problems(desired, observed, clients, empty_bytes), *replay_problems(desired, observed))
+    _refuse(deployment, EngineError if invalid else RefusedError, (*invalid, *harmful))
+
+
+def _refuse(deployment: Session, error: type[RedkeepError], found: Iterable[Problem]) -> None:
+    """Raises the error with the first problem of each key, if there is any."""
     problems: dict[KeyPath, Problem] = {}
-    for problem in (
-        *invalid,
-        *limit_problems(desired, observed, clients, empty_bytes),
-        *replay_problems(desired, observed),
-    ):
+    for problem in found:
         problems.setdefault(problem.path, problem)
     if problems:
-        raise (EngineError if invalid else RefusedError)(
+        raise error(
             joined("; ", dict.fromkeys(problem.what for problem in problems.values())),
             where=lines_of(deployment.file, problems),
             next=joined("; ", dict.fromkeys(problem.next for problem in problems.values())),
@@ -152,7 +158,8 @@ async def _refused_accounts(deployment: Session, state: State) -> AsyncIterator[
 async def refused_account(host: Host, user: str, node: DesiredNode) -> Problem | None:
     """Returns an account with which the server would not start, as when it was built without a command."""
     lines = [line for line in node.acl if acl.is_account(line)]
-    script = shlex.quote(invocation("nodes/tryusers", SERVER=node.command[0]))
+    modules = next((file.content.decode() for file in node.files if file.path == node.paths.modules), "")
+    script = shlex.quote(invocation("nodes/tryusers", SERVER=node.command[0], MODULES=modules))
     result = await host.run(
         f"cd / && {as_user(user)}bash -c {script}", stdin=acl.aclfile(lines).encode(), check=False
     )

@@ -117,7 +117,7 @@ class TakeBack:
             or any(view.config.get(name, value) != value for name, value in values.items())
         ]
         paths = [
-            ("engine",) if name == "engine" else path_of(name)
+            (name,) if name in ("engine", "modules") else path_of(name)
             for name in suspects
             if name != "unixsocketperm"
         ]

@@ -1,18 +1,13 @@
-"""Asks the installed engine about settings, with a trial server: an empty server that runs on a host for a moment.
-
-It listens on loopback with a password of its own, and writes no file. So ``plan`` can use it too.
-"""
+"""Asks the installed engine about settings, with a trial server (``trialserver.py``)."""
 
 from __future__ import annotations
 
 import re
-import secrets
-from collections.abc import AsyncIterator, Collection, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Collection, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import field
 
 from redkeep.errors import EngineError, ReplyError, WireError
-from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.engine import Installed
@@ -21,23 +16,14 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
 from redkeep.planning.edits.settings import edited_settings, foreign_settings
-from redkeep.planning.hostfiles.managedconf import config_lines, saved_settings
+from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.hostfiles.redisconf import same_value
-from redkeep.planning.hostfiles.units import OPEN_FILES
 from redkeep.planning.provision import changed_files
+from redkeep.run.edits.moduletrial import ModuleTrials
+from redkeep.run.edits.trialserver import NotStarted, trial_server
 from redkeep.run.fleet import Fleet
-from redkeep.run.waiting import wait_for
-from redkeep.tasks import in_background
 from redkeep.wire import replies
-from redkeep.wire.client import Client, Login
-
-_START_SECONDS = 20.0
-#: Address space for data, which also counts the stack and the allocator's arena of each thread.
-_MEMORY_KB, _THREAD_KB, _MAX_THREADS = 384 * 1024, 16 * 1024, 256
-#: Above the ports of outgoing connections on Linux.
-_PORTS = range(61_000, 65_000)
-_REJECTION = re.compile(r">>> '(?P<line>.*)'\n(?P<reason>.*)")
-_LOG_PREFIX = re.compile(r"^\d+:\w .*? [#*] ")
+from redkeep.wire.client import Client
 
 
 class Verdict(Value):
@@ -47,21 +33,12 @@ class Verdict(Value):
     empty_bytes: int = 0
 
 
-class _NotStarted(EngineError):
-    """``where`` is the setting that the server has named, if any."""
-
-
-def rejected_setting(output: str) -> tuple[str, str] | None:
-    """Returns the setting and the reason from the output of a server that cannot parse its configuration."""
-    match = _REJECTION.search(output)
-    return (match["line"].split(" ", 1)[0], match["reason"].strip()) if match else None
-
-
 class Trials:
     """Remembers the answers for one command. Hosts with the same program share them."""
 
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
+        self.modules = ModuleTrials(fleet)
         self.defaults: dict[Installed, EngineDefaults] = {}
         #: the programs that start no trial server even without settings -> a warning about that
         self.failures: dict[Installed, str] = {}
@@ -99,7 +76,7 @@ class Trials:
                 values = await _config(client, names)
                 tried = [name for name in names if name in values and key_for_setting(name) is None]
                 answers = await client.pipeline([("CONFIG", "SET", name, values[name]) for name in tried])
-        except (_NotStarted, WireError) as error:
+        except (NotStarted, WireError) as error:
             self.failures[program] = tr(
                 "the settings could not be tried on {host} beforehand: {reason}", host=host, reason=error.what
             )
@@ -149,7 +126,7 @@ class Trials:
                 running = await _config(client, settings)
                 # Limits on buffers strike only replies that are larger than the fixed buffer of a client.
                 await client.all([("MULTI",), *[("ECHO", "x" * 1024)] * 64, ("EXEC",), ("PING",)])
-        except _NotStarted as error:
+        except NotStarted as error:
             return error
         except WireError as error:
             return WireError(tr("a server with this value fails its clients ({reason})", reason=error.what))
@@ -160,77 +137,13 @@ class Trials:
         }
         return Verdict(other_values, memory)
 
-    @asynccontextmanager
-    async def _server(
+    def _server(
         self, host: str, program: Installed, settings: Mapping[str, str]
-    ) -> AsyncIterator[Client]:
-        port, password, mark = secrets.choice(_PORTS), secrets.token_hex(16), secrets.token_hex(16)
-        own = {
-            "bind": "127.0.0.1",
-            "port": str(port),
-            "requirepass": password,
-            "dbfilename": mark,
-            "save": "",
-        }
-        threads = settings.get("io-threads", "")
-        script = invocation(
-            "nodes/trial",
-            SERVER=program.server,
-            SERVER_USER=self._fleet.layout.user,
-            OPEN_FILES=OPEN_FILES,
-            MEMORY_KB=_MEMORY_KB
-            + _THREAD_KB * (min(int(threads), _MAX_THREADS) if threads.isdecimal() else 0),
-        )
-        command = await self._fleet.hosts[host].start(script)
-        log: list[str] = []
-
-        async def read_log() -> None:
-            with suppress(OSError):
-                await command.send("\n".join([*config_lines(settings), *config_lines(own), "", ""]).encode())
-                while (line := await command.streams[0].readline()) not in (b"", b"@ended\n"):
-                    log.append(line.decode(errors="replace"))
-
-        try:
-            async with in_background(read_log()) as (reading,):
-                client: Client | None = None
-
-                async def listens_or_ended() -> bool:
-                    nonlocal client
-                    if not reading.done():
-                        client = await Client.open(
-                            lambda: self._fleet.connect_to_old(host, "127.0.0.1", port),
-                            where="",
-                            login=Login("", password),
-                        )
-                    return True
-
-                await wait_for(
-                    tr("the temporary server to be ready"), listens_or_ended, stalled_after=_START_SECONDS
-                )
-                if client is None:
-                    name, reason = rejected_setting("".join(log)) or ("", _last_words(log))
-                    raise _NotStarted(reason, where=name)
-                async with client:
-                    if replies.flat_map(await client.call("CONFIG", "GET", "dbfilename")) != {
-                        "dbfilename": mark
-                    }:
-                        raise _NotStarted(tr("another program listens on port {port}", port=port))
-                    yield client
-        finally:
-            await command.close()
+    ) -> AbstractAsyncContextManager[Client]:
+        return trial_server(self._fleet, host, program, settings, self.modules.lines(host, program))
 
 
 async def _config(client: Client, names: Collection[str]) -> dict[str, str]:
     """CONFIG GET shows a hidden setting only under its exact name."""
     answers = await client.all([("CONFIG", "GET", name) for name in ("*", *names)])
     return {name: value for answer in answers for name, value in replies.flat_map(answer).items()}
-
-
-def _last_words(log: list[str]) -> str:
-    lines = [_LOG_PREFIX.sub("", line).strip() for line in "".join(log).partition("\n===")[0].splitlines()]
-    last = next(filter(None, reversed(lines)), "")[:200] or tr("no reason given")
-    if last.startswith(
-        "Module Configuration detected"
-    ):  # Redis 8 takes any unknown name for that of a module
-        return tr("it has no such setting")
-    return tr("a server does not start with it ({reason})", reason=last)

@@ -39,6 +39,7 @@ from redkeep.planning.health.cuts import sides, with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
 from redkeep.planning.health.hosts import backup_setup_condition, host_conditions, open_port_conditions
 from redkeep.planning.health.machines import machine_conditions
+from redkeep.planning.health.modules import module_conditions
 from redkeep.planning.health.nodes import (
     answering_conditions,
     link_conditions,
@@ -138,6 +139,7 @@ async def assess(
         *host_conditions(state.desired, state.observed),
         *next_start_conditions(state.desired, state.observed),
         *own_program_conditions(state),
+        *module_conditions(state.desired, state.observed, is_changing=is_changing),
         *limit_conditions(state.observed, conditions),
         *certificate_conditions(state.desired, state.observed),
     ]

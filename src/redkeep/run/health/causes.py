@@ -23,7 +23,15 @@ class Row(NamedTuple):
 
 _WHY_DOWN: tuple[Kind, ...] = (
     *("host-removed", "address-changed", "host-empty", "port-taken", "address-wrong", "network-cut"),
-    *("load-failed", "data-missing", "cannot-start", "disk-full", "certificate-expired"),
+    *(
+        "module-file",
+        "module-missing",
+        "load-failed",
+        "data-missing",
+        "cannot-start",
+        "disk-full",
+        "certificate-expired",
+    ),
 )
 _DOWN: tuple[Kind, ...] = (*_WHY_DOWN, "save-failed", "host-down", "node-down", "full-sync")
 #: Without a failed node, a change by hand is the likeliest cause of wrong roles, links and votes.
@@ -40,6 +48,8 @@ ORDER: dict[Kind, Row] = {
     "port-taken": Row(bars_apply=True),
     "address-wrong": Row(bars_apply=True),
     "network-cut": Row(),
+    "module-file": Row(bars_apply=True),
+    "module-missing": Row(("module-file",)),
     "load-failed": Row(),
     "data-missing": Row(),
     "cannot-start": Row(),
@@ -74,7 +84,9 @@ ORDER: dict[Kind, Row] = {
     "replica-lags": Row(_DOWN_OR_DRIFT),
     "slots-open": Row(),
     "foreign-node": Row(_DOWN_OR_DRIFT),
-    "replica-differs": Row(),
+    "replica-differs": Row(("module-missing",)),
+    "modules-differ": Row(),
+    "module-versions": Row(),
     "replica-catching-up": Row(),
     "primary-uncertain": Row(_DOWN),
     # Backups

@@ -49,7 +49,7 @@ async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed
                 "nodes",
                 tr("every server loads its files"),
                 "no",
-                "load-failed",
+                "module-missing" if failure.lacks_module else "load-failed",
                 remedy.problem,
                 (remedy.advice,),
                 stops=frozenset([name]),

@@ -30,7 +30,7 @@ from redkeep.planning.hostfiles.units import STOP_SECONDS
 from redkeep.planning.provision import is_started
 from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.run.context import Context
-from redkeep.run.edits.trial import rejected_setting
+from redkeep.run.edits.trialserver import rejected_setting
 from redkeep.run.health.loadfailures import require_loadable
 from redkeep.run.replicas import (
     STALL_SECONDS,

@@ -19,6 +19,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.files import RemoteFile
 from redkeep.model.finding import listed
+from redkeep.model.modules import UNLOADS_MARK
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import RateMeter
@@ -31,10 +32,11 @@ from redkeep.planning.edits.settings import edited_settings
 from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.hostfiles.managedconf import saved_settings
+from redkeep.planning.modules.running import awaits_modules, foreign_modules, lacking_modules
 from redkeep.planning.nextstart import due_rewrite, repair_lacks_room
 from redkeep.planning.provision import changed_files, is_displaced
 from redkeep.planning.switchover import replicas_of
-from redkeep.planning.upgrade import awaits_engine, program_is_replaced, replaced_files
+from redkeep.planning.upgrade import program_is_replaced, replaced_files, upgrade_reason
 from redkeep.run.context import Context
 from redkeep.run.edits.aofscan import unreplayable
 from redkeep.run.edits.harm import Harm
@@ -72,7 +74,12 @@ async def restart(context: Context, step: Step) -> None:
         await wait_until_close(context, node, replicas_of(context.desired, context.observed, node))
     await prepare_replay(context, node)
     host = context.host(node.host)
-    previous = [replace(file, content=old) for file in files if (old := await host.read(file.path))]
+    # Only an empty modules.conf makes the gate take the modules out of the server's own file.
+    previous = [
+        replace(file, content=old or b"")
+        for file in files
+        if (old := await host.read(file.path)) or file.path == node.paths.modules
+    ]
     moves = bool(move_target(node, context.observed))
     if moves:
         await check_move(context, node)
@@ -81,8 +88,8 @@ async def restart(context: Context, step: Step) -> None:
         wrote_snapshot = context.spec.persistence == "none" and not node.sentinel
     else:
         wrote_snapshot = await save_at_shutdown(context, node)
-    if node.name in differing_replicas(context.desired, context.observed):
-        await context.run_as_server_user(node, shlex.join(["touch", f"{node.paths.data}/{DIFFERS_MARK}"]))
+    if mark := _full_sync_mark(context.desired, context.observed, node):
+        await context.run_as_server_user(node, shlex.join(["touch", f"{node.paths.data}/{mark}"]))
 
     async def stop_and_start() -> tuple[str, Harm | None]:
         await stop(context, node)
@@ -100,6 +107,17 @@ async def restart(context: Context, step: Step) -> None:
         raise move_failed(node, not_moved)
     if not is_urgent:
         await wait_for_others(context, node)
+
+
+def _full_sync_mark(desired: Desired, observed: Observed, node: DesiredNode) -> str:
+    """Returns the file that makes a replica copy all keys at its next start, if it must."""
+    view = observed.views[node.name]
+    if view.role != "replica":
+        return ""
+    if foreign_modules(desired, view):
+        return UNLOADS_MARK
+    has_dropped_writes = any(module.usable for module in lacking_modules(desired, view))
+    return DIFFERS_MARK if has_dropped_writes or node.name in differing_replicas(desired, observed) else ""
 
 
 async def uninterrupted(context: Context, node: DesiredNode, stop_and_start: Awaitable[_T]) -> _T:
@@ -141,9 +159,11 @@ async def write_and_reload(context: Context, node: DesiredNode, files: Sequence[
 async def _start_or_go_back(
     context: Context, node: DesiredNode, previous: Sequence[RemoteFile]
 ) -> Harm | None:
-    """If the node exits with new settings or a new engine, starts it as it ran before, and returns the error."""
-    view, upgrades = context.observed.views[node.name], awaits_engine(context.desired, context.observed, node)
+    """If the node exits with new settings, modules or a new engine, starts it as it ran before, and returns the error."""
+    view = context.observed.views[node.name]
+    upgrades = upgrade_reason(context.desired, context.observed, node, view)
     suspects = [*edited_settings(node, view), *(["engine"] if upgrades else [])]
+    suspects += ["modules"] if awaits_modules(context.desired, context.observed, node) else []
     if upgrades and not node.sentinel:
         # The server has copied Redkeep's settings into its own file, and the other engine might lack one of them.
         names = "|".join(saved_settings(context.observed.facts[node.host], node.paths).values)

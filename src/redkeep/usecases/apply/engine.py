@@ -27,6 +27,7 @@ from redkeep.planning.packageflaws import installed_package_risk
 from redkeep.planning.placing.unsafesettings import one_way_failover_risk, vulnerability_risk
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session
+from redkeep.usecases.apply.moduleengine import engine_for_modules
 
 #: The path of a server that Redkeep installed: its folder, flavor, version, and a digest or "official".
 _OWN_SERVER = re.compile(r"/engines/((redis|valkey)-(\d+\.\d+\.\d+)-(\w+))/bin/[\w-]+$")
@@ -81,7 +82,10 @@ async def _option(deployment: Session, state: State, situation: Situation, *, ex
     local = deployment.spec.is_local
     first = current.source if (exists or local) and current.source != "tarball" else ""
     requests = sorted(choice.candidates(wanted, flavor), key=lambda request: request.source != first)
-    option = await choice.choose(situation, requests, avoid_flaws=not local)
+    if deployment.spec.modules and not exists:
+        option = await engine_for_modules(deployment, state, situation, requests)
+    else:
+        option = await choice.choose(situation, requests, avoid_flaws=not local)
     if option.request.source == "bundled" and option.engine and not wanted.version and not local:
         # A newer Redkeep then brings fixes, but no new release series.
         series = f"{option.engine.version.major}.{option.engine.version.minor}"

@@ -133,7 +133,8 @@ async def _require_healthy(deployment: Session, state: State) -> None:
     is_upgrading = any(awaits_engine(desired, observed, node) for node in desired.nodes)
     is_installed = all(desired.hosts[node.host].engine for node in desired.nodes)
     continues = is_upgrading and is_installed and not deployment.edit.waits
-    if problems := [p for p in health.problems if not (continues and p.kind in ("drift", "drift-unknown"))]:
+    ended_by_update = ("module-versions", *(("drift", "drift-unknown") if continues else ()))
+    if problems := [p for p in health.problems if p.kind not in ended_by_update]:
         raise RefusedError(
             tr("an update needs a deployment that is ok. {problem}", problem=problems[0].text),
             where=str(deployment.file),

@@ -1,0 +1,113 @@
+"""Whether all servers have the same modules, and would have them after their next start.
+
+A replica without a module stays linked and confirms WAIT, but drops the writes of that module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.messages import joined, tr
+from redkeep.model.advice import Run
+from redkeep.model.finding import by_key, listed
+from redkeep.model.health import Advice, Condition, to_repair
+from redkeep.model.topology import Observed
+from redkeep.planning.desired import Desired
+from redkeep.planning.modules.files import file_problem
+from redkeep.planning.modules.running import foreign_modules, lacking_modules, module_reason
+from redkeep.planning.upgrade import replaced_files
+
+_SAME = tr("all servers have the same modules")
+#: For a module that was loaded by hand.
+ADD_TO_FILE = tr("Put its file on all hosts, add it to `modules` in the deployment file, and run")
+
+
+def module_conditions(desired: Desired, observed: Observed, *, is_changing: bool) -> Iterator[Condition]:
+    yield from _file_conditions(desired, observed)
+    servers = desired.answering_servers(observed)
+    lacking = by_key(
+        (m.entry, node.name) for node, view in servers for m in lacking_modules(desired, view) if m.name
+    )
+    for module in desired.modules:
+        if (nodes := lacking.get(module.entry)) and module.usable:
+            yield _dropped_writes(module.title, nodes, to_repair())
+        elif nodes and not is_changing:
+            fact = tr(
+                "applications cannot use the module {module} until {nodes} has restarted with it",
+                module=module.title,
+                nodes=listed(nodes),
+            )
+            yield Condition("deployment", _SAME, "no", "module-missing", fact, (Advice("", Run("apply")),))
+    known = {module.name for module in desired.modules}
+    for name in sorted({name for _, view in servers for name in view.module_names} - known):
+        having = {node.name: view for node, view in servers if name in view.module_names}
+        others = [node.name for node, _ in servers if node.name not in having]
+        is_in_use = any(view.role == "primary" for view in having.values())
+        advice = Advice(ADD_TO_FILE, Run("apply").conditional) if is_in_use or not known else to_repair()
+        if others and is_in_use:
+            yield _dropped_writes(name, others, advice)
+        elif others or any(name in foreign_modules(desired, view) for view in having.values()):
+            fact = tr(
+                "{nodes} has the module {module}, which the deployment file lacks",
+                nodes=listed(having),
+                module=name,
+            )
+            yield Condition(
+                "deployment", _SAME, "no", "modules-differ", fact, (advice,), by_hand=advice != to_repair()
+            )
+    if not is_changing:
+        yield from _version_conditions(desired, observed)
+
+
+def _dropped_writes(module: str, nodes: list[str], advice: Advice) -> Condition:
+    fact = tr(
+        "the module {module} is missing in {nodes}. A replica without it drops its writes",
+        module=module,
+        nodes=listed(nodes),
+    )
+    return Condition(
+        "failover", _SAME, "no", "module-missing", fact, (advice,), by_hand=advice != to_repair()
+    )
+
+
+def _version_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    servers = desired.answering_servers(observed)
+    for name, loaded in by_key(
+        (m.name, (m.version, node.name)) for node, view in servers for m in view.modules
+    ).items():
+        if len(versions := by_key(loaded)) > 1:
+            fact = tr(
+                "the servers run different versions of the module {module}: {versions}",
+                module=name,
+                versions=joined(
+                    "; ", (f"{version} (" + listed(nodes) + ")" for version, nodes in versions.items())
+                ),
+            )
+            is_moving = not any(replaced_files(observed, node) for node, _ in servers) and any(
+                module_reason(desired, node, view) for node, view in servers
+            )
+            advice = Advice(
+                tr("Once all hosts have the same version of its file"),
+                Run("apply" if is_moving else "update"),
+            )
+            yield Condition("deployment", _SAME, "no", "module-versions", fact, (advice,))
+
+
+def _file_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    for module in desired.modules:
+        files = (
+            (facts.next_start.module_files.get(module.paths.get(host, "")), host)
+            for host, facts in observed.facts.items()
+        )
+        for (path, fault), hosts in by_key(
+            ((f.path, f.fault), host) for f, host in files if f and f.fault
+        ).items():
+            fact, advice = file_problem(module.entry, path, fault, hosts, desired.servers[0].engine.flavor)
+            stopped = frozenset(
+                n.name for n in desired.servers if n.host in hosts and n.name not in observed.views
+            )
+            stops = frozenset() if fault.kind == "writable" else stopped
+            name = tr("every host has the files of the modules")
+            yield Condition(
+                "deployment", name, "no", "module-file", fact, (advice,), by_hand=True, stops=stops
+            )
