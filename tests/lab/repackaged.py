@@ -1,6 +1,7 @@
 """A repository with Debian's Redis under other revisions, because Debian can drop its flawed one at any time.
 
 The changelog of revision 90 lacks the fix of ``FLAW``, and that of 91 has it. The server of 92 only prints its version.
+Files in /opt/packaged/REVISION become a part of the package, as the modules are in that of Redis 8.
 """
 
 FLAW = "CVE-2026-81934"
@@ -21,6 +22,7 @@ for revision in $REVISIONS; do
             banner=$(echo "${{old%-*}}" | sed 's/.*:/Redis server v=/')
             printf '#!/bin/sh\\n[ "$1" = --version ] && echo %s\\n' "$banner" >tree/usr/bin/redis-check-rdb
         fi
+        if [ $package = redis-server ] && [ -d /opt/packaged/$revision ]; then cp -aT /opt/packaged/$revision tree; fi
         deb=$package-$revision.deb
         dpkg-deb -Znone -b tree repository/$deb
         dpkg-deb -f repository/$deb >>$revision/Packages

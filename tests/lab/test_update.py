@@ -143,7 +143,11 @@ def test_an_update_goes_on_after_a_half_installed_or_a_broken_package(fresh_lab,
 
     # What a killed update leaves: the previous programs are kept, and the server does not start.
     keep = invocation(
-        "install/previous", "keep", SERVER="/usr/bin/redis-server", DESCRIBE=script("facts/packages")
+        "install/previous",
+        "keep",
+        SERVER="/usr/bin/redis-server",
+        DEPLOYMENTS="/var/lib/redkeep",
+        DESCRIBE=script("facts/packages"),
     )
     policy = "printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d"
     for command in ("update", "apply"):

@@ -35,6 +35,7 @@ from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
+from redkeep.planning.hostfiles.layout import ROOT_BASE
 
 #: An installation might have to wait for another installation.
 _INSTALL_TIMEOUT_S = 1200.0
@@ -143,6 +144,8 @@ async def _install_server(job: Installation, manager: PackageManager) -> None:
         await job.host.run(_previous(job, "keep"), check=False)
     script = _script(job, manager, offer.version, offer.stream, replaces=replaces)
     await _run_installation(job, script, packages[0], f"; {other_sources_hint(job.request)}")
+    if replaces:
+        await job.host.run(_previous(job, "own"), check=False)
 
 
 def _script(
@@ -164,6 +167,7 @@ async def go_back(job: Installation, expected: str) -> bool:
     job = replace(job, request=replace(job.request, version=version))
     script = _script(job, _usable_manager(job), version, replaces=True)
     await job.host.run(script, check=False, timeout=_INSTALL_TIMEOUT_S)
+    await job.host.run(_previous(job, "own"), check=False)
     with suppress(EngineError):
         if await find(job.host, job.facts, job.request):
             return True
@@ -189,7 +193,13 @@ def _server(job: Installation) -> str:
 
 
 def _previous(job: Installation, action: str) -> str:
-    return invocation("install/previous", action, SERVER=_server(job), DESCRIBE=script_text("facts/packages"))
+    return invocation(
+        "install/previous",
+        action,
+        SERVER=_server(job),
+        DEPLOYMENTS=ROOT_BASE,
+        DESCRIBE=script_text("facts/packages"),
+    )
 
 
 async def _offer(job: Installation, manager: PackageManager, *, read_only: bool) -> _Offer:
