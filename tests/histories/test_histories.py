@@ -35,6 +35,9 @@ LEFT_OUT_COMMANDS = {
     ),
 }
 LEFT_OUT_KEYS = {
+    **dict.fromkeys(
+        ["modules", "modules.path", "modules.args"], "the hosts of the histories have no module files"
+    ),
     "backup.addressing": "the store of the histories has no name in DNS",
     "hosts.dns": "the clients of the histories have no name server",
     "backup.region": "the store of the histories checks none",

@@ -115,6 +115,7 @@ async def examine_deployment(
         steps=steps,
         plan_error=plan_error,
         promotions={primary.name: remedy for primary, remedy in promotions(state.desired, state.observed)},
+        modules=frozenset(module.name for module in state.desired.modules),
         load_remedies={
             name: load_remedy(state.desired, state.observed, state.desired.node(name), failure)
             for name, lines in logs.items()

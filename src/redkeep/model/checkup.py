@@ -339,6 +339,8 @@ class Checkup(Value):
     bus_paths: Mapping[tuple[str, str], Visit] = field(default_factory=dict)
     hosts: Mapping[str, HostView] = field(default_factory=dict)
     spec: Spec | None = None
+    #: the names of the modules that the deployment file loads, as in MODULE LIST
+    modules: frozenset[str] = frozenset()
     #: address that was not queried -> the name of the node that other nodes list at this address
     aliases: Mapping[Address, str] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()

@@ -27,10 +27,10 @@ _NOT_DAMAGED = re.compile(
     r"Can't handle RDB format version|Unrecoverable error: corrupted cluster config file"
     r"|(?:Fatal error|Can't open the append-only file).*: (?:Permission denied|Read-only file system)"
 )
-#: ``lacked_module`` in hostscripts/gate/modules.sh has the errors about data. Modules name their commands like JSON.SET.
+#: ``lacked_module`` in hostscripts/gate/modules.sh has the same errors. Modules name their commands like JSON.SET.
+MODULE_DATA = r"The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
 _LACKS_MODULE = re.compile(
-    r".*The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
-    r"|Module \S+ (?:failed to load|initialization failed|does not export)|Can't load module from"
+    rf".*(?:{MODULE_DATA})|Module \S+ (?:failed to load|initialization failed|does not export)|Can't load module from"
     r"|Aborting \w+ startup because of ACL errors.*'[+-]\w+\.[\w.|]+'"
 )
 

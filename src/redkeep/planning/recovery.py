@@ -20,7 +20,7 @@ from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
 from redkeep.model.topology import Address, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.health.modules import ADD_TO_FILE
+from redkeep.planning.health.modules import ADD_TO_FILE, file_conditions
 from redkeep.planning.identity import identities
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import decides_alone, votes
@@ -264,6 +264,8 @@ def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure
             node=node.name,
             error=failure.error,
         )
+        if wrong := next((c for c in file_conditions(desired, observed) if node.name in c.stops), None):
+            return Remedy(problem, wrong.advice[0])
         if desired.modules:
             return Remedy(
                 problem, Advice(tr("To try the modules' files, and to load them again"), Run("apply"))

@@ -10,6 +10,7 @@ from dataclasses import replace
 from redkeep.doctor.rulehelpers.unitfaults import StartFailure, drop_in_command, unit_fault
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.loadfailure import MODULE_DATA
 from redkeep.model.nodedetails import ServerLog
 
 #: The texts that a pattern of ``_CAUSES`` captured in the log.
@@ -319,6 +320,15 @@ def _known_causes() -> tuple[tuple[str, str, MakeCommands | None], ...]:
                 *_chown_commands(log, log.config_file.rpartition("/")[0]),
                 *_chown_commands(log, log.config_file),
             ),
+        ),
+        (
+            # The errors of damage match the same line, or follow it.
+            rf"(?:{MODULE_DATA}).*(?:\n(?!.*oO0OoO0OoO0Oo).*)*",
+            tr(
+                "its files have data of a module that it does not load. Add that module's line `loadmodule` to "
+                "its configuration, then:"
+            ),
+            None,
         ),
         (
             r"(?:Bad file format|Unexpected end of file|Unknown command '.*') reading the append only file ?(\S*).*",

@@ -55,7 +55,11 @@ _REPLICA_FIX = tr(
 @rule("signs-of-intrusion", "error", needs=("config", "data", "modules"))
 def signs_of_intrusion(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
-        unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
+        unknown = [
+            name
+            for name in node.details.modules
+            if name.lower() not in _MODULES and name not in checkup.modules
+        ]
         module = tr(
             "module {modules} is loaded (MODULE LIST), and has no known vendor; a module can run any code",
             modules=listed(unknown),

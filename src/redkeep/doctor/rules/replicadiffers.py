@@ -47,7 +47,8 @@ def replica_differs(checkup: Checkup) -> Iterator[FindingDraft]:
         lacking = [
             tr("user {user}", user=user) for user in sorted(users - set(acl_users(node))) if acl_users(node)
         ]
-        if "modules" not in node.details.refused:  # Valkey lists its built-in Lua engine as a module
+        if "modules" not in node.details.refused and not checkup.modules:  # else planning/health/modules.py
+            # Valkey lists its built-in Lua engine as a module.
             modules = set(primary.details.modules) - {*node.details.modules, "lua"}
             lacking += [tr("module {name}", name=name) for name in sorted(modules)]
         if lacking:

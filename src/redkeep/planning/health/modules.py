@@ -23,7 +23,7 @@ ADD_TO_FILE = tr("Put its file on all hosts, add it to `modules` in the deployme
 
 
 def module_conditions(desired: Desired, observed: Observed, *, is_changing: bool) -> Iterator[Condition]:
-    yield from _file_conditions(desired, observed)
+    yield from file_conditions(desired, observed)
     servers = desired.answering_servers(observed)
     lacking = by_key(
         (m.entry, node.name) for node, view in servers for m in lacking_modules(desired, view) if m.name
@@ -93,7 +93,7 @@ def _version_conditions(desired: Desired, observed: Observed) -> Iterator[Condit
             yield Condition("deployment", _SAME, "no", "module-versions", fact, (advice,))
 
 
-def _file_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+def file_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
     for module in desired.modules:
         files = (
             (facts.next_start.module_files.get(module.paths.get(host, "")), host)
