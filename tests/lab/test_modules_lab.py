@@ -153,7 +153,7 @@ def test_a_replica_that_dropped_writes_gets_them_with_the_module(fresh_lab, tmp_
     site.write(PAIR + "modules: [json]")
     site.run("plan").error(4, f"add {SEARCH} to `modules`")
     site.write(PAIR + "modules: [search]")
-    site.apply()
+    site.apply("--applications-ready")  # they lose FT.DEBUG
     assert (send(site, "FT.SUGGET words he", "a12:6379"), problems(site)) == (["hello"], [])
 
 

@@ -19,7 +19,9 @@ from redkeep.wire.client import Client
 from redkeep.wire.replies import text
 
 #: Commands of the makers whose flags are wrong for Redkeep -> whether they manage the server. Libraries need FT._LIST.
-_ADMINISTERS = {"ft._list": False} | dict.fromkeys(("ft.config", "_ft.config", "ft.debug", "_ft.debug"), True)
+_ADMINISTERS = {"ft._list": False} | dict.fromkeys(
+    ("ft.config", "_ft.config", "ft.debug", "_ft.debug", "json.debug|keytable-corrupt"), True
+)
 #: With these, the modules of several servers connect to each other: timeseries.CLUSTERSET.
 _BETWEEN_SERVERS = ("timeseries.", "search.")
 #: These use several keys, and some versions declare only the first.
@@ -30,17 +32,23 @@ async def module_commands(client: Client, modules: Sequence[str]) -> tuple[dict[
     """Returns command -> its traits (``model/modules.py``) for each module. Raises ``WireError``."""
     lists = await client.all([("COMMAND", "LIST", "FILTERBY", "MODULE", name) for name in modules])
     # Without any name, COMMAND INFO describes all commands.
-    answers = await client.all([("COMMAND", "INFO", "", *names) for names in lists])
+    answers = await client.all(
+        [("COMMAND", "INFO", "", *(n for n in names if b"|" not in n)) for names in lists]
+    )
     return tuple(dict(_commands(entries)) for entries in answers)
 
 
 def _commands(entries: Sequence[Any]) -> Iterator[tuple[str, str]]:
-    """A command with subcommands is described by those."""
+    """A command with subcommands is described by those, unless it manages the server."""
     for entry in filter(None, entries):
         name, subcommands = text(entry[0]).lower(), entry[9]
-        if subcommands:
+        if not COMMAND.fullmatch(name):
+            continue
+        if subcommands and ADMINISTERS in _traits(name, entry):
+            yield name, ADMINISTERS + UNCATEGORIZED  # its categories do not cover its subcommands
+        elif subcommands:
             yield from _commands(subcommands)
-        elif COMMAND.fullmatch(name):
+        else:
             yield name, _traits(name, entry)
 
 
@@ -54,9 +62,7 @@ def _traits(name: str, entry: Sequence[Any]) -> str:
     traits = {
         WRITES: writes,
         READS: reads,
-        ADMINISTERS: _ADMINISTERS.get(
-            name.partition("|")[0], administers or name.startswith(_BETWEEN_SERVERS)
-        ),
+        ADMINISTERS: _ADMINISTERS.get(name, administers or name.startswith(_BETWEEN_SERVERS)),
         DANGEROUS: "@dangerous" in words,
         UNCATEGORIZED: ("@write" if writes else "@read") not in words,
         UNCHECKED_KEYS: "movablekeys" not in words
