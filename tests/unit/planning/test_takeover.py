@@ -20,6 +20,7 @@ from tests.unit.planning.test_switchover import (
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.engine import Engine, Version
+from redkeep.model.modules import LoadedModule
 from redkeep.model.process import ProcessFacts, Starters
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired
@@ -61,7 +62,7 @@ def test_interrupted_takeover_plans_only_the_rest() -> None:
         ({"acl": ("user default on nopass ~* &* +@all",)}, "applications send no password"),
         ({"acl": ("user default on #12 ~* +@all", "user gate on #34 +@all")}, "it has a user gate"),
         ({"info": {"db20": "keys=1,expires=0"}}, "write settings: {databases: 21}"),
-        ({"info": {"module": "name=search"}}, "it has modules"),
+        ({"modules": (LoadedModule("search", 1),)}, "it has modules"),
         ({"info": {"rdb_last_bgsave_status": "err"}}, "cannot write its data"),
     ],
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.run.edits.trial import rejected_setting
+from redkeep.run.edits.trialserver import rejected_setting
 
 REDIS_7 = """
 *** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***

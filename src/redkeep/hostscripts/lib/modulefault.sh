@@ -33,7 +33,8 @@ module_fault() (
 
 links_of() (
     while [ -L "$1" ]; do
-        set -- "$(cd -P "${1%/*}/" && realpath -s "$(readlink "$1")")"
+        target=$(readlink "$1")
+        case $target in /*) set -- "$target" ;; *) set -- "${1%/*}/$target" ;; esac
         echo "$1"
     done
 )

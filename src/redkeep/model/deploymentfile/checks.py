@@ -9,8 +9,9 @@ from math import ceil
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.deploymentfile.accounts import EVERYTHING
 from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
-from redkeep.model.deploymentfile.modules import module_problems
+from redkeep.model.deploymentfile.modules import MAX_MODULES
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.topology import BUS_OFFSET
@@ -29,7 +30,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield from _endpoint_problems(spec)
     yield from _access_problems(spec)
     yield from _account_problems(spec)
-    yield from module_problems(spec)
+    yield from _module_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
         hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
         yield Problem(
@@ -327,4 +328,39 @@ def _access_problems(spec: Spec) -> Iterator[Problem]:
             ("auth",),
             what,
             tr("write auth: password, or list the applications' addresses under `allow_from`"),
+        )
+
+
+def _module_problems(spec: Spec) -> Iterator[Problem]:
+    paths = [module.path for module in spec.modules]
+    if len(paths) > MAX_MODULES:
+        what = tr("a deployment can have at most {limit} modules", limit=MAX_MODULES)
+        yield Problem(("modules",), what, tr("correct or remove it in the deployment file"))
+        return
+    for index, path in enumerate(paths):
+        if path in paths[:index]:
+            yield Problem(
+                ("modules", index),
+                tr("the module {module} is listed twice", module=path),
+                tr("keep one of them"),
+            )
+        elif path == "search":
+            yield from search_problems(spec, ("modules", index))
+
+
+def search_problems(spec: Spec, where: KeyPath) -> Iterator[Problem]:
+    if spec.mode == "cluster":
+        what = tr(
+            "Search is not supported in a Cluster: a new shard would lack the indexes, and results would "
+            "silently be incomplete"
+        )
+        yield Problem(where, what, tr("write `mode: sentinel`, or do without this module"))
+    if confined := [name for name, account in spec.accounts.items() if account.keys != EVERYTHING]:
+        what = tr(
+            "Search is not supported with an account that is confined to keys: through an index, {account} "
+            "could read the keys of all applications",
+            account=confined[0],
+        )
+        yield Problem(
+            where, what, tr("remove `keys` from the accounts, or give Search a deployment of its own")
         )

@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictStr, model_serializer, model_validator
 
 from redkeep.messages import tr
-from redkeep.model.deploymentfile.accounts import EVERYTHING
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue
-from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.modules import ARGUMENT, MAKERS_FILES, PATH
-
-if TYPE_CHECKING:
-    from redkeep.model.deploymentfile.spec import Spec
 
 MAX_MODULES, MAX_ENTRY_LENGTH = 16, 900
 #: The names of the products, and those in MODULE LIST.
@@ -88,38 +82,3 @@ class ModuleSpec(SpecModel):
     def entry(self) -> str:
         """Returns the form in which the hosts record it: ``json``, or ``/opt/x.so LIMIT 10``."""
         return " ".join([self.path, *self.args])
-
-
-def module_problems(spec: Spec) -> Iterator[Problem]:
-    paths = [module.path for module in spec.modules]
-    if len(paths) > MAX_MODULES:
-        what = tr("a deployment can have at most {limit} modules", limit=MAX_MODULES)
-        yield Problem(("modules",), what, tr("correct or remove it in the deployment file"))
-        return
-    for index, path in enumerate(paths):
-        if path in paths[:index]:
-            yield Problem(
-                ("modules", index),
-                tr("the module {module} is listed twice", module=path),
-                tr("keep one of them"),
-            )
-        elif path == "search":
-            yield from search_problems(spec, ("modules", index))
-
-
-def search_problems(spec: Spec, where: KeyPath) -> Iterator[Problem]:
-    if spec.mode == "cluster":
-        what = tr(
-            "Search is not supported in a Cluster: a new shard would lack the indexes, and results would "
-            "silently be incomplete"
-        )
-        yield Problem(where, what, tr("write `mode: sentinel`, or do without this module"))
-    if confined := [name for name, account in spec.accounts.items() if account.keys != EVERYTHING]:
-        what = tr(
-            "Search is not supported with an account that is confined to keys: through an index, {account} "
-            "could read the keys of all applications",
-            account=confined[0],
-        )
-        yield Problem(
-            where, what, tr("remove `keys` from the accounts, or give Search a deployment of its own")
-        )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.deploymentfile.modules import search_problems
+from redkeep.model.deploymentfile.checks import search_problems
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed
