@@ -25,6 +25,7 @@
     - docs/firewalls.md
     - docs/systems.md
     - docs/engines.md
+    - docs/modules.md
     - docs/access.md
     - docs/accounts.md
     - docs/endpoint.md

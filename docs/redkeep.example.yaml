@@ -27,6 +27,10 @@ engine:
   #                               # absolute path on the hosts (on local, relative to this file too)
   # run_tests: true               # tarball: run the test suite of the sources after the build; needs tclsh
 
+# Modules whose files you have installed on the hosts: docs/modules.md. A module cannot be removed. Default: none
+# By name: json | search | bloom | timeseries; search not in a cluster. Any other file by its path.
+# modules: [json, {path: /opt/modules/x.so, args: [LIMIT, 10]}]
+
 shards: 3                         # primaries; more than 1 only in a cluster. Default: 3 in a cluster, else 1
 replicas: 1                       # for each primary. Default: 1 in a cluster, 2 with sentinel, 0 standalone
 
