@@ -62,6 +62,7 @@ async def compare(
     databases: Mapping[int, int] | None = None,
     extra: bool = True,
     retries: int = 3,
+    module_values: bool = True,
     each: Callable[[Difference], object] = lambda difference: None,
     emit: Emit = ignore,
 ) -> CompareResult:
@@ -70,6 +71,7 @@ async def compare(
     Only keys that match the glob pattern ``match`` are compared. ``databases`` maps each source database to a target
     database; by default, each database is compared with the database of the same number. If ``extra`` is true, keys
     that only the target has are differences too. The function ``each`` is called with every difference.
+    Without ``module_values``, a key of a module is compared only by its type and expiry.
 
     A differing key is read again up to ``retries`` times, because an expiring key might briefly exist on one side only.
     A key that is written during the comparison might still be reported: pause writes, or compare that key again.
@@ -80,7 +82,7 @@ async def compare(
     total = sum(source.databases.get(d, 0) for d in mapping)
     progress = ProgressMeter(tr("comparing"), total, emit, keys=True)
     result = CompareResult()
-    features = common_features(source, target)
+    features = common_features(source, target)._replace(module_values=module_values)
 
     def record(database: int, differing: Mapping[bytes, str]) -> None:
         for key, what in differing.items():

@@ -37,6 +37,10 @@ _MIB = 1 << 20
 #: If loading fails, the server checks the file and logs the exact offset of the error in this form. An earlier log
 #: line has an offset too, but it can be wrong by 2 MB (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
 _ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
+#: The errors of rdb.c and aof.c that name a module's type or command. Modules name their commands like JSON.SET.
+_OF_A_MODULE = re.compile(
+    r"The RDB file contains (?:AUX )?module data.*?'([\w-]{9})'|Unknown command '(\w{2,}\.[\w.]+)' reading"
+)
 _ERROR_WORDS = re.compile(
     r"error|can't|cannot|wrong|unknown|fatal|corrupt|fail|bad file|unexpected|short read|module|version|terminat|exiting|"
     r"abort|denied|memory",
@@ -195,8 +199,9 @@ class TemporaryServer:
         hint = tr("try another copy of the data, or the server version that wrote it: --server PATH")
         where = tr("{engine}, log in {path}", engine=self.binary.engine, path=self.folder / LOG)
         offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
-        if re.search(r"The RDB file contains (AUX )?module data", log):
-            what = reason = tr("the data needs a module that the temporary server lacks")
+        if named := _OF_A_MODULE.search(log):
+            reason = tr("the data needs a module that the temporary server lacks")
+            what = reason = reason + f" ({named[1] or named[2]})"
             hint = tr("load it with a server that has the same modules as the one that wrote it")
         return LoadFailed(what, where=where, next=hint, offset=offset, reason=reason)
 

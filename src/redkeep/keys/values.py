@@ -19,12 +19,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from redkeep.errors import ReplyError
 from redkeep.keys.streams import stream_digest
 from redkeep.model.engine import Capability
+from redkeep.model.modules import BUILT_IN
 
 if TYPE_CHECKING:
     from redkeep.keys.primaries import Primary
     from redkeep.wire.client import Client
 
 _MODULUS = 1 << 256
+#: The name of every type of a module has this length (``moduleTypeEncodeId`` in module.c), and no other type's has.
+_MODULE_TYPE_LENGTH = 9
 #: A value that uses more memory than this is read and written in pieces, so that no command blocks a server.
 LARGE_VALUE_BYTES = 256 << 10
 LENGTH_COMMANDS = {
@@ -54,6 +57,10 @@ class KeyInfo:
     def large(self) -> bool:
         return self.memory > LARGE_VALUE_BYTES
 
+    @property
+    def of_module(self) -> bool:
+        return len(self.kind) == _MODULE_TYPE_LENGTH and self.kind not in BUILT_IN
+
 
 class HashedValue(NamedTuple):
     digest: bytes
@@ -72,6 +79,8 @@ class ValueFeatures(NamedTuple):
     stream_counters: bool
     #: if true, skip the parts of a consumer group's state that replication does not transmit
     target_is_replica: bool
+    #: If false, all values of a module's type count as equal. The dumps of equal values can differ.
+    module_values: bool = True
 
     def on(self, node: Primary) -> ValueFeatures:
         """Returns the features to read on this node. A hash that lost the expiry of its fields is another value."""
@@ -269,6 +278,8 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
             return HashedValue(digest) if digest else None
         if info.kind == "vectorset":
             return await _hash_vector_set(client, info.key)
+        if info.of_module and not features.module_values:
+            return HashedValue(b"")
         # A module type is opaque: hash its payload without the trailing version and checksum.
         if info.kind not in READ_COMMANDS:
             dump = await client.call("DUMP", info.key)

@@ -11,6 +11,7 @@ from statistics import fmean
 
 from redkeep.errors import UsageError
 from redkeep.keys.copying import copy_keys
+from redkeep.keys.moduledata import modules_of
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.keys.tempserver import Binary, LoadOptions, run_temporary_server
 from redkeep.keys.values import KeyInfo, key_infos
@@ -52,6 +53,18 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
             raise UsageError(tr("the deployment has no keys to measure"), where=url, next=_describe_instead())
         _warn_of_databases(source, emit)
         candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
+        if any(k.info.of_module for k in candidates) or await modules_of(source):
+            emit(
+                Note(
+                    tr(
+                        "warning  keys of modules count with the size that the source reports, and indexes are not counted"
+                    )
+                )
+            )
+            candidates = [k for k in candidates if not k.info.of_module]
+            if len(candidates) < 2:
+                fixed = int(source.nodes[0].info.get("used_memory_startup", 0))
+                return total, MemoryModel(fixed, mean_bytes, min(total, _MAX_SCANNED), largest_slot)
         candidates.sort(key=lambda k: k.info.memory)
         # Keep the two smallest keys even if they are large: each of the two samples needs a key.
         small = candidates[:2] + [k for k in candidates[2:] if k.info.memory <= _LARGE_BYTES]
