@@ -166,12 +166,12 @@ def test_receipts(commit: str) -> None:
     (backup,) = complete_backups(documents)
     assert backup.verified
     assert unreadable_backups(documents) == {}
-    for change, error in (({"version": 2}, NewerRecord), ({"name": None}, DamagedRecord)):
+    for change, error in (({"version": 3}, NewerRecord), ({"name": None}, DamagedRecord)):
         changed = [document | change for document in documents]
         assert complete_backups(changed) == []
         assert isinstance(unreadable_backups(changed)[backup.id], error)
     with pytest.raises(NewerRecord):
-        parse_chains('{"name": "a-1", "chain": "20260101-000000", "version": 2}')
+        parse_chains('{"name": "a-1", "chain": "20260101-000000", "version": 3}')
 
 
 @each_of_format_1

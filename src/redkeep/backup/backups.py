@@ -16,10 +16,12 @@ from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
 
+from redkeep.backup.modules import modules_json, newest_of, recorded_modules
 from redkeep.errors import NewerRecord, RefusedError
 from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.formats import MALFORMED, Format
+from redkeep.model.modules import LoadedModule
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.model.values import Value
 
@@ -33,10 +35,13 @@ _KINDS = {
 }
 _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
 #: The format of the receipts and proofs of snapshots and chains. The same rule is ``newer_format`` in list.sh.
+#: Only receipts with modules have the format 2, so that an older Redkeep refuses just those.
 RECEIPT = Format(
     tr("the description of a backup"),
     tr("{command}, and choose another backup"),
     repair_command="backup list",
+    current=2,
+    migrations={1: dict},
 )
 
 
@@ -65,6 +70,10 @@ class Chain(Value):
     @property
     def installation(self) -> str:
         return str(self.receipt["installation"])
+
+    @property
+    def modules(self) -> tuple[LoadedModule, ...]:
+        return recorded_modules(self.receipt)
 
     @property
     def until(self) -> int:
@@ -100,6 +109,10 @@ class ShardSnapshot(Value):
     loaded: bool = False
     #: whether the store is known to lack the bytes that the server sent
     damaged: bool = False
+    #: those of the server that sent it. A deployment without the key ``modules`` records none.
+    modules: tuple[LoadedModule, ...] = ()
+    #: whether the temporary server of ``loaded`` had modules
+    loaded_with_modules: bool = False
 
     @property
     def node(self) -> str:
@@ -134,6 +147,10 @@ class Backup(Value):
         if not self.verified:
             return None
         return "load" if all(snapshot.loaded for snapshot in self.snapshots) else "checker"
+
+    @property
+    def modules(self) -> tuple[LoadedModule, ...]:
+        return newest_of(module for snapshot in self.snapshots for module in snapshot.modules)
 
     @property
     def is_safety_copy(self) -> bool:
@@ -193,7 +210,7 @@ class Backup(Value):
     def as_json(self) -> dict[str, Any]:
         return self.as_dict(
             "id", "time", "keys", "bytes", "verified", "verified_by", "damaged", "owner", "kind"
-        )
+        ) | {"modules": modules_json(self.modules)}
 
 
 def short(installation: str) -> str:
@@ -225,9 +242,15 @@ def _parse(document: Mapping[str, Any]) -> ShardSnapshot | dict[str, Any]:
         if "proved" in current:
             if current["keys"] is None:
                 return {"damaged": True}
-            return {"keys": int(current["keys"]), "loaded": current.get("by", "load") == "load"}
+            return {
+                "keys": int(current["keys"]),
+                "loaded": current.get("by", "load") == "load",
+                "loaded_with_modules": "with_modules" in current,
+            }
         snapshot = ShardSnapshot(
-            **{name: current[name] for name in _RECEIPT_FIELDS}, maxmemory=limit_of(current)
+            **{name: current[name] for name in _RECEIPT_FIELDS},
+            maxmemory=limit_of(current),
+            modules=recorded_modules(current),
         )
         slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
     except MALFORMED:

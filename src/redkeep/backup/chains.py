@@ -18,6 +18,7 @@ from typing import Any
 
 from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
 from redkeep.backup.forks import by_descent, own_periods
+from redkeep.backup.modules import recorded_modules
 from redkeep.errors import UsageError
 from redkeep.keys.datafiles.gaps import Span, spans
 from redkeep.keys.datafiles.replay import for_replay, words_of
@@ -47,9 +48,7 @@ def parse_chains(text: str) -> list[Chain]:
         if match := _PIECE_PATH.fullmatch(line):
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
-            key, document = RECEIPT.read(
-                line, tr("the backup store: chains/"), lambda d: ((str(d["name"]), str(d["chain"])), d)
-            )
+            key, document = RECEIPT.read(line, tr("the backup store: chains/"), _with_key)
             receipts[key].update(document)
     complete = [
         Chain(
@@ -67,6 +66,11 @@ def parse_chains(text: str) -> list[Chain]:
     ]
     complete.sort(key=lambda chain: (chain.id, chain.name), reverse=True)
     return [period for chain in complete for period in own_periods(chain, complete)]
+
+
+def _with_key(document: dict[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
+    recorded_modules(document)  # raises if it is malformed
+    return (str(document["name"]), str(document["chain"])), document
 
 
 def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
@@ -107,7 +111,12 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
         fields = {name: chain.receipt[name] for name in ("name", "slots", "bytes", "sha256", "installation")}
         snapshots.append(
             ShardSnapshot(
-                **fields, kind="chain", time=iso_time(second), chain=chain, maxmemory=limit_of(chain.receipt)
+                **fields,
+                kind="chain",
+                time=iso_time(second),
+                chain=chain,
+                maxmemory=limit_of(chain.receipt),
+                modules=chain.modules,
             )
         )
     return Backup(f"--at {iso_time(second)}", tuple(snapshots))

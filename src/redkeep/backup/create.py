@@ -22,6 +22,7 @@ from redkeep.backup.hosts import (
     script_on,
     server_hosts,
 )
+from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, warn_of_unreadable
@@ -151,6 +152,8 @@ async def _take_snapshot(script: Script, node: str, folder: str, id_: str, kind:
     except LockedError:
         raise
     except RedkeepError as error:
+        if kind == "restore" and "modules" in stored:  # a restore accepts such a snapshot without a proof
+            raise
         emit(Note(tr("warning  not verified: {reason}", reason=error.what)))
     return str(stored["installation"])
 
@@ -180,6 +183,7 @@ async def verify(
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
         catalog = await catalog_of(deployment, state)
         chosen = find_backup(catalog, id_, owner)
+        require_names(chosen.modules, (module.name for module in state.desired.modules), str(file))
         is_newest = catalog.own.backups[:1] == (chosen,)
         for snapshot in chosen.snapshots:
             host = host_for(state, snapshot)
@@ -313,6 +317,10 @@ async def _verify_snapshot(script: Script, id_: str, name: str, emit: Emit, *, l
     (proof,) = await script.json("prove", id_, name, *["only-check"] * (not load), node=node)
     if proof["by"] == "load":
         text = tr("{node}: loaded into a temporary server, {keys:,} keys")
+    elif proof["by"] == "nothing":
+        text = tr(
+            "{node}: stored whole, {keys:,} keys; not verified, because there is no memory to load it with its modules"
+        )
     elif load:
         text = tr("{node}: read by the engine's checker, {keys:,} keys; no memory to load them too")
     else:

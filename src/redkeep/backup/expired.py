@@ -77,8 +77,12 @@ def remove_end_mark(file: Path) -> None:
 async def take_counts(source: Primaries) -> KeyCounts:
     """Returns the script's counts, and removes them from the temporary server."""
     await source.select(COUNTS_DATABASE)
-    # Later changes must stay out of the file, because it may be loaded again.
-    commands = [("CONFIG", "SET", "appendonly", "no"), ("HMGET", "counts", "stored", "expired"), ("FLUSHDB",)]
+    # Later changes must stay out of the file, because it may be loaded again. FLUSHDB would drop the indexes of modules.
+    commands = [
+        ("CONFIG", "SET", "appendonly", "no"),
+        ("HMGET", "counts", "stored", "expired"),
+        ("DEL", "counts"),
+    ]
     _, counts, _ = await source.nodes[0].client.all(commands)
     await source.select(0)
     await source.refresh()

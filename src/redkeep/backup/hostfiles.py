@@ -23,10 +23,12 @@ from redkeep.state.secrets.passwords import BACKUP
 _PACKING = Path(__file__).with_name("packing.py")
 
 
-def program_files(layout: Layout) -> tuple[RemoteFile, ...]:
+def program_files(layout: Layout, state: State) -> tuple[RemoteFile, ...]:
     return (
         RemoteFile(f"{layout.base}/bin/packing.py", _PACKING.read_bytes(), 0o644),
-        RemoteFile(script_path(layout), script("backup").encode(), 0o755),
+        RemoteFile(
+            script_path(layout), script("backup", modules=bool(state.desired.modules)).encode(), 0o755
+        ),
     )
 
 

@@ -113,7 +113,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         timers = timer_files(deployment, state, name)
         files = [
             RemoteFile(layout.backup_owner, owner.to_json(), 0o600),
-            *program_files(layout),
+            *program_files(layout, state),
             settings,
             *timers,
         ]

@@ -13,6 +13,7 @@ from redkeep.backup.choosing import find_backup
 from redkeep.backup.download import download_snapshot, temporary_folders
 from redkeep.backup.hosts import backup_section, read_owner
 from redkeep.backup.keyfile import measure_snapshot
+from redkeep.backup.modules import refuse_on_this_computer
 from redkeep.backup.owners import Catalog
 from redkeep.backup.reading import Script, read_catalog
 from redkeep.backup.rehearsal import read_store
@@ -187,6 +188,8 @@ async def _measure_backup(
             where=tr("backup {backup}", backup=backup.id),
             next=tr("{backup_list}, and choose another backup", backup_list=Run("backup list")),
         )
+    hint = tr("to measure the running servers: {keys}", keys=Run("keys"))
+    refuse_on_this_computer(backup.modules, backup.id, next=hint)
     total, notes = Tally(), list[str]()
     with temporary_folders(store.folder, backup, None) as folders:
         progress = ProgressMeter(tr("downloading"), backup.bytes, emit)

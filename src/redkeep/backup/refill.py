@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 
 from redkeep.backup.backups import slots_of
 from redkeep.backup.forks import by_descent
 from redkeep.backup.hosts import install_script, read_owner, record_owner, script_on
+from redkeep.backup.modules import require_names, require_versions
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import read_catalog
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.model.advice import again
+from redkeep.model.modules import LoadedModule
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import in_ranges
 from redkeep.model.values import Value
@@ -33,30 +35,40 @@ class _Source(Value):
     installation: str
     #: the arguments of ``refill`` in hostscripts/backup/refill.sh, after the folder
     words: tuple[str, ...]
+    modules: tuple[LoadedModule, ...]
 
 
 async def look(
     deployment: Session, state: State, refills: Sequence[Refill], for_restore: bool
 ) -> Mapping[int, int]:
-    """Reads the store through a host that has the script. Changes nothing."""
+    """Reads the store through a host that has the script. Changes nothing. Refuses data whose modules are missing."""
     hosts = [
         n
         for n, facts in state.observed.facts.items()
         if deployment.layout.backup_settings in facts.existing_paths
     ]
-    for host in hosts[:1]:
-        with suppress(RedkeepError):  # ``fetch`` reports it
-            me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))
-            catalog = await read_catalog(script_on(deployment, host, _LOOK_TIMEOUT_S), me, needs_chains=True)
-            ends = {}
-            for each in refills:
-                source = _newest(deployment, state, catalog, each)
-                second = source.second if source else 0
-                ends[each.node.shard] = (
-                    _second_to_restore(state, catalog, each, second) if for_restore else second
-                )
-            return ends
-    return {}
+    if not hosts:
+        return {}
+    try:
+        me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))
+        catalog = await read_catalog(script_on(deployment, hosts[0], _LOOK_TIMEOUT_S), me, needs_chains=True)
+    except RedkeepError:  # ``fetch`` reports it
+        return {}
+    ends = {}
+    for each in refills:
+        source = _newest(deployment, state, catalog, each)
+        # A module has no name until a host has a server to try it.
+        if source and not for_restore and all(module.name for module in state.desired.modules):
+            _require_modules(deployment, state, source)
+        second = source.second if source else 0
+        ends[each.node.shard] = _second_to_restore(state, catalog, each, second) if for_restore else second
+    return ends
+
+
+def _require_modules(deployment: Session, state: State, source: _Source) -> None:
+    require_names(source.modules, (module.name for module in state.desired.modules), str(deployment.file))
+    for host, trial in state.observation.module_trials.items():
+        require_versions(source.modules, trial.loaded, host, then=again())
 
 
 def _second_to_restore(state: State, catalog: Catalog, refill: Refill, newest: int) -> int:
@@ -77,6 +89,7 @@ async def fetch(deployment: Session, state: State, context: Context, refill: Ref
         catalog = await read_catalog(script, me, needs_chains=True)
         if (source := _newest(deployment, state, catalog, refill)) is None:
             return 0
+        _require_modules(deployment, state, source)
         await script.run("refill", node.paths.data, *source.words)
     except RedkeepError as error:
         error.next += ". " + tr("To start that shard empty instead, remove the key `backup` for one apply")
@@ -97,9 +110,11 @@ def _newest(deployment: Session, state: State, catalog: Catalog, refill: Refill)
         chain = by_descent(chains, second)[0]
         size = max((end for end, until in chain.pieces if until <= second), default=0)
         words = (f"chains/{chain.name}/{chain.id}", "base", chain.receipt["sha256"], str(size))
-        sources.append(_Source(second, chain.installation, words))
+        sources.append(_Source(second, chain.installation, words, chain.modules))
     sources += [
-        _Source(backup.second, backup.installation, (backup.id, snapshot.name, snapshot.sha256))
+        _Source(
+            backup.second, backup.installation, (backup.id, snapshot.name, snapshot.sha256), snapshot.modules
+        )
         for backup in period.backups
         if not (backup.is_safety_copy or backup.has_duplicate_slots or backup.in_future)
         for snapshot in backup.snapshots

@@ -18,6 +18,7 @@ from redkeep.backup.download import download_snapshot, load_snapshot, needs_redi
 from redkeep.backup.expired import KeyCounts, append_script, take_counts
 from redkeep.backup.hostfiles import settings_text
 from redkeep.backup.hosts import backup_section
+from redkeep.backup.modules import refuse_on_this_computer
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, read_catalog, warn_of_unreadable
 from redkeep.backup.store import remotes
@@ -82,6 +83,10 @@ async def rehearse(
             raise _wrong_key()
         warn_of_unreadable(catalog, emit)
         chosen = choose(catalog, id_, second, owner, emit)
+        hint = tr(
+            "the key opens the store. To load a backup on the hosts: {verify}", verify=Run("backup verify")
+        )
+        refuse_on_this_computer(chosen.modules, chosen.id, next=hint)
         folders = stack.enter_context(temporary_folders(root, chosen, None))
         download_began = time.monotonic()
         progress = ProgressMeter(tr("downloading"), chosen.bytes, emit)

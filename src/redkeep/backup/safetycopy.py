@@ -9,9 +9,11 @@ from datetime import UTC, datetime
 
 from redkeep.backup.create import read_backups
 from redkeep.backup.download import DATABASES
+from redkeep.backup.modules import names_of
 from redkeep.backup.restore.request import RestoreOptions, SavedFile
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.keys.copying import copy, copy_functions
+from redkeep.keys.moduledata import module_types, modules_of
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, binary_at, run_temporary_server
 from redkeep.messages import tr
@@ -25,6 +27,20 @@ async def save_to_file(
     deployment: Session, target: Primaries, options: RestoreOptions, emit: Emit
 ) -> SavedFile:
     """Saves the keys that match the restore's pattern to a new RDB file, or all keys and functions if it has none."""
+    modules = await modules_of(target)
+    if modules and (not options.match or await module_types(target, options.pattern)):
+        raise RefusedError(
+            tr(
+                "this computer cannot save the current data, which needs modules: {modules}; nothing was changed",
+                modules=names_of(modules),
+            ),
+            where=str(deployment.file),
+            next=tr("restore under new names with --prefix. Or take a backup first, and add --no-safety-copy")
+            if options.match
+            else tr(
+                "give that deployment a working `backup` store. If you do not need its data, add --no-safety-copy"
+            ),
+        )
     # Valkey lacks data types of Redis 7.4 and later.
     engines = [node.engine for node in target.nodes]
     of_redis = any(engine.flavor == "redis" and engine.version >= Version(7, 4) for engine in engines)

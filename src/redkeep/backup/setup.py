@@ -10,10 +10,12 @@ import time
 
 from redkeep.backup.hostfiles import differing, program_files, settings_file, timer_files
 from redkeep.backup.hosts import APPLY_TIMEOUT_S, install_script, read_owner, script_on, server_hosts
+from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
+from redkeep.backup.owners import Catalog
 from redkeep.backup.reading import read_catalog
 from redkeep.backup.timer import remove_timers_command
-from redkeep.errors import RedkeepError
+from redkeep.errors import RedkeepError, RefusedError
 from redkeep.install import rclone, runtime
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
@@ -62,7 +64,7 @@ async def _outdated(deployment: Session, state: State) -> tuple[str, ...]:
     async def line(name: str) -> str:
         host = deployment.fleet.hosts[name]
         program = await rclone.find(host, state.observed.facts[name])
-        files = [*program_files(deployment.layout), *timer_files(deployment, state, name)]
+        files = [*program_files(deployment.layout, state), *timer_files(deployment, state, name)]
         files += [settings_file(deployment, state, name, owner, program)] if owner and program else []
         paths = [file.path for file in await differing(host, files)]
         paths += [deployment.layout.backup_owner] * (not owner) + ["rclone"] * (not program)
@@ -70,6 +72,19 @@ async def _outdated(deployment: Session, state: State) -> tuple[str, ...]:
 
     names = {node.host for node in state.desired.servers} & state.observed.facts.keys()
     return tuple(filter(None, await asyncio.gather(*map(line, sorted(names)))))
+
+
+async def renew_for_modules(deployment: Session, state: State) -> None:
+    """Runs before the steps of ``apply``: the timers must record a module from the first server that has it."""
+
+    async def renew(name: str) -> None:
+        host = deployment.fleet.hosts[name]
+        with contextlib.suppress(RedkeepError):  # ``set_up`` tries again, and reports it
+            await host.write(await differing(host, program_files(deployment.layout, state)))
+
+    if state.desired.modules:
+        facts, settings = state.observed.facts, deployment.layout.backup_settings
+        await asyncio.gather(*(renew(name) for name in facts if settings in facts[name].existing_paths))
 
 
 async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
@@ -94,6 +109,7 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         catalog = await read_catalog(first, owner)
         for text in owner_notices(catalog, backup_spec.every, time.time()):
             emit(Note(text))
+        _warn_of_modules(catalog, state, emit)
         await first.run("announce")
     except RedkeepError as error:
         with contextlib.suppress(RedkeepError):
@@ -131,6 +147,20 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         is_new=mended or not had_settings,
         is_unused=len(catalog.own.backups) == len(catalog.backups),
     )
+
+
+def _warn_of_modules(catalog: Catalog, state: State, emit: Emit) -> None:
+    """New hosts start empty. Says now what the restore of the earlier hosts' data would refuse."""
+    if catalog.awaits_restore:
+        period = catalog.history[0]
+        needed = [
+            *(m for b in period.backups for m in b.modules),
+            *(m for c in period.chains for m in c.modules),
+        ]
+        try:
+            require_names(needed, (module.name for module in state.desired.modules), "")
+        except RefusedError as error:
+            emit(Note(tr("warning  {what}. Before a restore, {advice}", what=error.what, advice=error.next)))
 
 
 async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> None:

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from redkeep.backup.backups import Backup, local_time, overdue
 from redkeep.backup.chains import flushes_in, restorable_ranges
+from redkeep.backup.modules import modules_json, newest_of
 from redkeep.backup.owners import Catalog, Stored
 from redkeep.cli.output import clean, table, wrapped
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.model.flushes import way_back
+from redkeep.model.modules import LoadedModule
 from redkeep.model.sizes import human, iso_time
 
 #: The text shows this number of an owner's newest ranges and flushes. JSON has all.
@@ -39,7 +41,8 @@ def list_json(catalog: Catalog) -> dict[str, Any]:
             for flush, before in flushes_in(chains)
         ],
         "owners": [
-            catalog.describe(owner) | {"at": ranges(restorable_ranges(owner.chains))}
+            catalog.describe(owner)
+            | {"at": ranges(restorable_ranges(owner.chains)), "at_modules": modules_json(_of_chains(owner))}
             for owner in _shown(catalog)
         ],
     }
@@ -70,8 +73,20 @@ def list_text(catalog: Catalog, spec: Spec) -> str:
             "old values from a former primary. Take a new backup: {backup_now}", backup_now=Run("backup now")
         )
         parts.append(wrapped(listed(duplicates) + ": " + text))
+    for modules, ids in by_key((b.modules, b.id) for b in catalog.backups if b.modules).items():
+        parts.append(
+            wrapped(tr("Modules of {backups}: {modules}", backups=listed(ids), modules=_versions(modules)))
+        )
     parts += ["\n".join(_owner_lines(catalog, o)) for o in _shown(catalog) if o.backups or o.chains]
     return "\n\n".join(filter(None, parts))
+
+
+def _of_chains(owner: Stored) -> tuple[LoadedModule, ...]:
+    return newest_of(module for chain in owner.chains for module in chain.modules)
+
+
+def _versions(modules: Sequence[LoadedModule]) -> str:
+    return ", ".join(f"{module.name} {module.version}" for module in modules)
 
 
 def _shown(catalog: Catalog) -> list[Stored]:
@@ -120,6 +135,8 @@ def _owner_lines(catalog: Catalog, owner: Stored) -> Iterator[str]:
         )
     if not ranges:
         yield tr("  --at: no writes are stored")
+    elif modules := _of_chains(owner):
+        yield wrapped(tr("Modules of the stored writes: {modules}", modules=_versions(modules)), "  ", "    ")
     options = () if in_history else ("--owner", owner.id)
     for flush, before in reversed(flushes_in(owner.chains)[-_MAX_RANGES:]):
         text = tr("{command} deleted keys at {time}", command=flush.command, time=iso_time(flush.second))

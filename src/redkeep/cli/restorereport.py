@@ -31,6 +31,9 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
             )
         )
         return
+    if result.as_stored:
+        yield tr("Wrote {keys} from {when}, as they are stored", keys=_keys(result.keys), when=when)
+        return
     if result.different:
         yield tr(
             "FAILED: {different:,} of {keys:,} keys differ from the backup {backup}",

@@ -25,8 +25,10 @@ from redkeep.backup.restore.follow import (
     last_restore,
 )
 from redkeep.backup.restore.guards import confirm_restore
+from redkeep.backup.restore.modulerules import check_target, only_on_hosts
 from redkeep.backup.restore.places.here import restore_here
 from redkeep.backup.restore.places.hosts import Side, start_on_hosts
+from redkeep.backup.restore.plainfile import write_plain_file
 from redkeep.backup.restore.request import Restored, RestoreOptions, RestorePlan
 from redkeep.backup.restore.steps import not_recorded
 from redkeep.backup.safetycopy import still_exists
@@ -93,6 +95,8 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
             if resumed and (finished := await finish(into, target, chosen, approve, emit)):
                 finished.seconds = time.monotonic() - started
                 return finished
+            with about(deployment.file):
+                check_target(into.state, chosen, options, emit)
             if absent := [name for name, servers in absent_hosts(into.state).items() if servers]:
                 warning = tr(
                     "warning  restoring without {hosts}. The servers there copy the restored keys when they are back. "
@@ -110,6 +114,8 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
             try:
                 return await _on_hosts(origin, into, target, plan, started, approve, emit)
             except HostUnfit as error:
+                if chosen.modules:
+                    raise only_on_hosts(chosen, error.what) from None
                 warning = tr(
                     "warning  the keys pass through this computer, because the hosts cannot restore them: {reason}",
                     reason=error.what,
@@ -121,7 +127,12 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
         plan = await _plan(origin, into, chosen, options, writes_before, emit)
         if target:
             await forget_last_restore(deployment)
-        result = await restore_here(origin.deployment, origin.state, deployment, target, plan, approve, emit)
+        if chosen.modules:
+            result = await write_plain_file(deployment, origin.state, chosen, options, emit)
+        else:
+            result = await restore_here(
+                origin.deployment, origin.state, deployment, target, plan, approve, emit
+            )
     result.seconds = time.monotonic() - started
     return result
 

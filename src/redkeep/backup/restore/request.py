@@ -10,18 +10,20 @@ from typing import Any, cast
 
 from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
 from redkeep.backup.expired import FOREVER
+from redkeep.backup.modules import modules_json
 from redkeep.backup.owners import Owner
 from redkeep.keys.comparing import Difference
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import all_of
+from redkeep.model.modules import LoadedModule
 from redkeep.model.typedkeys import prefix_as_pattern
 from redkeep.model.values import Value
 from redkeep.model.work import RestoreRequest
 from redkeep.wire import replies
 
 _MAX_LISTED_DIFFERENCES = 100
-_NOT_STORED = ("finished_only", "doubtful", "again")
+_NOT_STORED = ("finished_only", "doubtful", "again", "as_stored")
 _LOCAL = ("into", "out", "server")
 
 
@@ -149,7 +151,9 @@ class RestorePlan(Value):
 
     def as_json(self) -> dict[str, Any]:
         snapshots = [
-            vars(s) | {"chain": s.chain and vars(s.chain) | {"slots": None}} for s in self.backup.snapshots
+            vars(s)
+            | {"chain": s.chain and vars(s.chain) | {"slots": None}, "modules": modules_json(s.modules)}
+            for s in self.backup.snapshots
         ]
         backup = {"id": self.backup.id, "snapshots": snapshots}
         owner = self.owner and self.owner.as_json()
@@ -162,7 +166,8 @@ class RestorePlan(Value):
             if chain := each["chain"]:
                 pieces = tuple(map(tuple, chain["pieces"]))
                 chain = Chain(**chain | {"slots": slots_of(each["slots"]), "pieces": pieces})
-            snapshots.append(ShardSnapshot(**each | {"chain": chain}))
+            modules = tuple(LoadedModule(**module) for module in each["modules"])
+            snapshots.append(ShardSnapshot(**each | {"chain": chain, "modules": modules}))
         parts = {
             "backup": Backup(document["backup"]["id"], tuple(snapshots)),
             "options": RestoreOptions.from_json(document["options"]),
@@ -261,6 +266,8 @@ class Restored:
     #: the primaries that might have lost restored keys in that interruption, and the command that restores again
     doubtful: list[str] = field(default_factory=list)
     again: str = ""
+    #: whether the RDB file has the stored records, which no server has loaded
+    as_stored: bool = False
 
     def as_json(self) -> dict[str, Any]:
         counts = ("keys", "different", "expired", "revived", "evicted", "unsaved_writes", "left_alone")
@@ -269,7 +276,7 @@ class Restored:
             "time": self.time,
             "kept": self.replaced_keys_copy or None,
             "kept_later": self.later_keys_copies[-1] if self.later_keys_copies else None,
-            "compared": self.keys,
+            "compared": 0 if self.as_stored else self.keys,
             **{name: getattr(self, name) for name in counts},
             "differences": [
                 {"database": d.database, "key": replies.text(d.key), "difference": d.what}

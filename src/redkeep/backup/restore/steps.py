@@ -25,6 +25,7 @@ from redkeep.backup.restore.request import Copied, Restored, RestorePlan, SavedF
 from redkeep.errors import RedkeepError, RefusedError, WireError
 from redkeep.keys.activity import write_commands
 from redkeep.keys.flushing import flush_all
+from redkeep.keys.moduledata import modules_of
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.room import evicted_keys, extra_room, full_primaries
 from redkeep.keys.saving import save_snapshots
@@ -202,8 +203,18 @@ async def _replace_all(
     await target.refresh()
     writes_before = await write_commands(target)
     saved = ""
-    if plan.options.safety_copy and (target.databases or any(map(_has_functions, target.nodes))):
-        saved = await _save_all_keys(plan, place, result, emit)
+    if plan.options.safety_copy:
+        modules = await modules_of(target)  # they can have indexes without any key
+        if target.databases or any(map(_has_functions, target.nodes)) or (modules and plan.has_store):
+            saved = await _save_all_keys(plan, place, result, emit)
+        elif modules:
+            emit(
+                Note(
+                    tr(
+                        "the deployment has no keys and no backup store. Any indexes are replaced without a copy"
+                    )
+                )
+            )
     later = list(plan.later_copies or ())
     if plan.later_copies is None:
         result.replaced_keys_copy = saved
@@ -293,7 +304,9 @@ async def _save_all_keys(plan: RestorePlan, place: Place, result: Restored, emit
         except RedkeepError as error:
             problem = error.what
         else:
-            if backup.verified:
+            # Without memory to load it, a snapshot with modules was read back and checked, but has no proof.
+            is_whole = all(each.keys is not None or each.modules for each in backup.snapshots)
+            if is_whole and not (backup.has_duplicate_slots or backup.damaged):
                 note = tr("to get them back: {restore}", restore=Run("restore", backup.id).conditional)
                 emit(Note(note))
                 return backup.id

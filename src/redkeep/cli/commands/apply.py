@@ -55,7 +55,7 @@ def apply(
 
     async def apply_and_resume(approve: Approve, emit: Emit) -> ApplyResult:
         sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply.command")
-        from redkeep.backup import refill
+        from redkeep.backup import refill, setup
         from redkeep.cli.secretprompts import ask_for
         from redkeep.usecases.apply.command import ApplyOptions
         from redkeep.usecases.apply.command import apply as use_case
@@ -70,7 +70,7 @@ def apply(
             show=lambda planned: err(plan_text(planned, asked_next=asks), PLAN_COLOURS),
             services=services_of(spec),
             ask=ask_for if at_terminal else None,
-            store=Store(refill.look, refill.fetch),
+            store=Store(refill.look, refill.fetch, setup.renew_for_modules),
         )
         if at_terminal and any(outcome.is_new and outcome.is_unused for outcome in applied.outcomes):
             from redkeep.backup.first import offer_first_backup

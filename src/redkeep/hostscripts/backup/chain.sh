@@ -103,6 +103,13 @@ upload_writes() {
             ;;
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
     esac
+#if modules
+    # A chain that began before this script was installed has no modules in its receipt.
+    if [ -e "$folder/id" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ] &&
+        [ "$(cat "$folder/modules" 2>/dev/null)" != "$(modules_in "$info")" ]; then
+        rm "$folder/id"
+    fi
+#end
     true >"$TEMP/leftovers"
     if [ -e "$folder/id" ] && { [ "$2" != routine ] || ! was_compared "$folder" "$now"; }; then
         compare_with_store "$folder"
@@ -197,6 +204,10 @@ begin_chain() {
     printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, %s, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "version": 1}\n' \
         "$name" "$id" "$slots" "$since" "$fork" "$(stat -c %s "$folder/$base")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" \
         "$(memory_limit)" >"$TEMP/receipt"
+#if modules
+    record_modules "$TEMP/receipt" "$info"
+    recorded_modules "$TEMP/receipt" >"$folder/modules"
+#end
     store_file "$TEMP/receipt" "chains/$name/$id/chain.json" || store_failed
     earlier=$(stored_until "$folder")
     echo "$earlier" >"$folder/earlier"

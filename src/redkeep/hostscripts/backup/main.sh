@@ -43,6 +43,9 @@ umask 077
 #include lib/timedout.sh
 
 #include backup/common.sh
+#if modules
+#include backup/modules.sh
+#end
 #include backup/running.sh
 #include backup/missed.sh
 #include backup/owner.sh

@@ -274,6 +274,8 @@ class _Run:
         deployment = self.deployment
         members.save(deployment.local_state, state.identity, done=False, proxies=deployment.proxies.in_file)
         fence_lost_hosts(deployment, state, self.emit)
+        if self.store and self.store.prepare:
+            await self.store.prepare(deployment, state)
         return await run_plan(
             deployment,
             state,

@@ -29,10 +29,12 @@ Fetch = Callable[[Session, State, Context, Refill], Awaitable[int]]
 
 @dataclass
 class Store:
-    """The backup store for one command. ``backup/refill.py`` has its two functions."""
+    """The backup store for one command. ``backup/refill.py`` has ``look`` and ``fetch``."""
 
     look: Look
     fetch: Fetch
+    #: brings the hosts' backup script up to date before the first step
+    prepare: Callable[[Session, State], Awaitable[None]] | None = None
     _seconds: dict[int, int] = field(default_factory=dict)
     _accepted_as_empty: set[int] = field(default_factory=set)
 

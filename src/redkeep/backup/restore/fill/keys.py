@@ -15,6 +15,7 @@ from redkeep.backup.restore.guards import Examination
 from redkeep.backup.restore.request import Copied, RestoreOptions
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions
+from redkeep.keys.moduledata import module_types, types_outside_keys
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, TemporaryServer, free_memory
 from redkeep.messages import tr
@@ -78,6 +79,20 @@ class Part:
                     self._servers.push_async_exit(server.pop_all())
         return found
 
+    async def lost_by_copying(self) -> set[str]:
+        """Returns the types of modules with data that ``copy`` would not carry."""
+        types: set[str] = set()
+        for folder in self.folders if self.binary.modules else ():
+            async with contextlib.AsyncExitStack() as stack:
+                loaded = self._loaded.get(folder)
+                server, source, _ = (
+                    loaded if loaded is not None else await stack.enter_async_context(self._load(folder))
+                )
+                types |= await module_types(source, self._options.pattern, only_linked=True)
+                if self._options.replaces_all:
+                    types |= await types_outside_keys(server)
+        return types
+
     async def unload(self) -> None:
         """Stops the temporary servers. ``copy`` then loads one snapshot after the other."""
         self._loaded.clear()
@@ -124,7 +139,10 @@ class Part:
         libraries = {} if options.match else await copy_functions(source, target, replace=True)
         replace = options.replace or not options.prefix
         copied = await copy(source, target, match=options.pattern, replace=replace, emit=emit)
-        compared = await compare(source, target, match=options.pattern, extra=False, emit=emit)
+        # RESTORE has verified the checksum of each value of a module.
+        compared = await compare(
+            source, target, match=options.pattern, extra=False, module_values=False, emit=emit
+        )
         return Copied(
             keys=compared.equal + compared.different,
             different=compared.different,

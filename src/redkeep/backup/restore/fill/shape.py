@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Literal
 
 from redkeep.backup.backups import ShardSnapshot
 from redkeep.backup.restore.fill.matching import owners_of
@@ -37,18 +38,30 @@ def loading_primaries(
     keys, size = sum(each.keys or 0 for each in sizes) + uncounted // _SMALL_KEY_BYTES, sum(sizes.values())
     was_full = any(0 < each.maxmemory * _FULL <= used for each, used in memory.items())
     worthwhile = keys >= _MIN_KEYS or size >= _MIN_BYTES or was_full
-    if not (worthwhile and plan.options.replaces_all and _may_restart(deployment, state, target)):
+    # Only a file carries the data that modules keep outside keys.
+    if not (worthwhile or state.desired.modules) or obstacle_to_files(deployment, state, target, plan):
         return {}
     return owners_of(memory, target)
 
 
+def obstacle_to_files(
+    deployment: Session, state: State, target: Primaries, plan: RestorePlan
+) -> Literal["", "keys", "shape", "persistence", "restart"]:
+    if not plan.options.replaces_all:
+        return "keys"
+    if not owners_of(plan.backup.snapshots, target):
+        return "shape"
+    if not (deployment.spec.rdb or deployment.spec.aof):
+        return "persistence"
+    return "" if _may_restart(deployment, state, target) else "restart"
+
+
 def _may_restart(deployment: Session, state: State, target: Primaries) -> bool:
     """Whether each primary would come back as it is, through the gate of this version, and keep its file."""
-    spec, views = deployment.spec, state.observed.views
+    views = state.observed.views
     interrupted = deployment.unfinished.requests.get(REQUEST_KEY)
     return (
-        bool(spec.rdb or spec.aof)
-        and target.supports(Capability.MULTIPART_AOF)
+        target.supports(Capability.MULTIPART_AOF)
         and deployment.unfinished.requests.keys() <= {"switchover", REQUEST_KEY}
         and not deployment.edit.waits
         # A server that is away finds the same replication history when it returns.

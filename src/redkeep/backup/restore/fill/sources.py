@@ -19,6 +19,7 @@ from redkeep.backup.restore.guards import Examination
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.errors import EngineError
 from redkeep.keys.checker import check_snapshot
+from redkeep.keys.moduledata import traces_in_files
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import available_memory
 from redkeep.messages import tr
@@ -68,12 +69,24 @@ class Sources:
         memory = memory_of(snapshot, self.used[snapshot.name])
         limit = int(self.plan.settings.get("maxmemory") or node.info["maxmemory"])
         has_room, fits = load_needs(memory) <= available_memory(), not limit or memory <= limit
-        if has_room and (snapshot.keys is None or not fits):
+        if has_room and (snapshot.keys is None or snapshot.modules or not fits):
             return None
         if not fits:
             raise EngineError(tr("there is no memory to find out whether the keys fit below maxmemory"))
         name = "appendonlydir/base.rdb" if snapshot.chain else "dump.rdb"
         remove_end_mark(folder / name)
+        # The checker accepts the data of any module, also of one that was loaded by hand and is in no receipt.
+        if not snapshot.modules and (snapshot.loaded_with_modules or not snapshot.loaded):
+            commands = folder / "appendonlydir/commands.aof" if snapshot.chain else None
+            if traces := await asyncio.to_thread(traces_in_files, folder / name, commands):
+                if has_room:
+                    return None
+                raise EngineError(
+                    tr(
+                        "there is no memory to find out whether the servers have the modules for {types}",
+                        types=", ".join(sorted(traces)),
+                    )
+                )
         checked = await check_snapshot(folder, name, self.part.binary)
         counts = KeyCounts(checked.keys, checked.expired)
         if not (snapshot.chain or (counts.expired and self.plan.options.expired_lifetime_ms)):

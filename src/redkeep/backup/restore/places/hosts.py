@@ -16,9 +16,10 @@ from redkeep.backup.backups import Backup, ShardSnapshot, slots_of
 from redkeep.backup.create import host_for
 from redkeep.backup.download import is_from_new_redis
 from redkeep.backup.hosts import script_on, server_hosts
-from redkeep.backup.restore.fill.shape import loading_primaries
+from redkeep.backup.restore.fill.shape import loading_primaries, obstacle_to_files
 from redkeep.backup.restore.places.guest import guest_login, remove_guest
 from redkeep.backup.restore.places.job import work
+from redkeep.backup.restore.places.relay import relay
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.errors import CommandFailed, EngineError, HostError, HostUnreachable
 from redkeep.install import bundled, runtime
@@ -35,6 +36,7 @@ from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import GUEST
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB, HostUnfit, JobDied
+from redkeep.run.progress import ProgressMeter
 from redkeep.run.session import Session
 from redkeep.run.waiting import wait_or_fail
 from redkeep.tasks import raise_first_error
@@ -83,7 +85,10 @@ async def start_on_hosts(
 
     ``began`` is the command's start, by ``time.monotonic``. Raises ``HostUnfit`` if the hosts cannot do this restore.
     """
-    deployment, same = into.deployment, origin.deployment is into.deployment
+    # With modules, the hosts that get the keys load the snapshots, also those of another deployment.
+    has_modules = bool(into.state.desired.modules)
+    loader = into if has_modules and (plan.backup.modules or origin.state.desired.modules) else origin
+    deployment, same = into.deployment, loader.deployment is into.deployment
     slot = pattern_slot(plan.options.match)
     snapshots = [s for s in plan.backup.snapshots if slot is None or slot in slots_of(s.slots)]
     headers = await _read_headers(origin, plan.backup, snapshots)
@@ -93,7 +98,7 @@ async def start_on_hosts(
     for snapshot, primary in loading.items():
         shares.setdefault(into.state.desired.node(primary).host, []).append(snapshot)
     shares = shares or _assign(
-        snapshots, server_hosts(origin.state), _primary_hosts(into.state, target) if same else []
+        snapshots, server_hosts(loader.state), _primary_hosts(into.state, target) if same else []
     )
     # The leader is the first. It is a host with a server, because it reads the store for the safety backup.
     names = dict.fromkeys(
@@ -114,11 +119,16 @@ async def start_on_hosts(
             *(runtime.install(j.host, s.state.observed.facts[j.host.name], note) for s, j in jobs.values())
         )
         binaries = await asyncio.gather(
-            *(_binary(origin, name, {s: headers[s] for s in share}, emit) for name, share in shares.items())
+            *(_binary(loader, name, {s: headers[s] for s in share}, emit) for name, share in shares.items())
         )
     except (EngineError, CommandFailed) as error:
         raise HostUnfit(error.what) from None
     run, shard_bytes = os.urandom(8).hex(), sum(memory.values()) // len(target.nodes)
+    programs = dict(zip(shares, binaries, strict=True))
+    relayed = {
+        name: _relay_folder(deployment, name) for name in shares if loader.deployment is not origin.deployment
+    }
+    obstacle = obstacle_to_files(deployment, into.state, target, plan) if has_modules else ""
 
     def request(me: str, guest: list[str]) -> dict[str, Any]:
         side, job = jobs[me]
@@ -145,7 +155,11 @@ async def start_on_hosts(
             "own_servers": own_servers,
             "snapshots": [s.name for s in share],
             "loading": {snapshot.name: primary for snapshot, primary in loading.items()},
-            "binary": dict(zip(shares, binaries, strict=True)).get(name),
+            "binary": programs.get(name),
+            "has_modules": has_modules,
+            "modules_file": _modules_file(into.state, name, programs[name]) if same and share else "",
+            "obstacle": obstacle,
+            "relayed": relayed.get(name, ""),
             "memory": {snapshot.name: size for snapshot, size in memory.items()},
             "disk": files + growth + _SPARE_DISK,
             "data_root": f"{data_dir}/{layout.name}" if data_dir and share else "",
@@ -180,6 +194,7 @@ async def start_on_hosts(
         await _wait_for_start(job, me)
 
     try:
+        await _relay_all(origin, deployment, plan.backup, shares, relayed, emit)
         async with contextlib.AsyncExitStack() as stack:
             guest = [] if same else await stack.enter_async_context(guest_login(target))
             starts = (start(other, guest) for other in others)
@@ -187,10 +202,56 @@ async def start_on_hosts(
         await start(leader, [])
     except BaseException:
         await asyncio.gather(*(job.stop() for job in started), return_exceptions=True)
+        await _remove_relayed(deployment, relayed)
         if not same:
             await remove_guest(target)
         raise
     return [job for _, job in jobs.values()]
+
+
+def _modules_file(state: State, host: str, program: str) -> str:
+    """Returns the file with the modules of a temporary server. Only the deployment's own program loads any."""
+    own = state.installed.get(host)
+    if not (state.desired.modules and own and own.server == program):
+        return ""
+    return next(node.paths.modules for node in state.desired.all_servers if node.host == host)
+
+
+def _relay_folder(deployment: Session, host: str) -> str:
+    data_dir, layout = deployment.spec.data_dir_of(host), deployment.layout
+    return f"{data_dir}/{layout.name}/relayed" if data_dir else f"{layout.base}/relayed"
+
+
+async def _relay_all(
+    origin: Side,
+    deployment: Session,
+    backup: Backup,
+    shares: Mapping[str, Sequence[ShardSnapshot]],
+    folders: Mapping[str, str],
+    emit: Emit,
+) -> None:
+    if not folders:
+        return
+    emit(
+        Note(
+            tr(
+                "the files of a backup with modules pass through this computer on their way to the other hosts"
+            )
+        )
+    )
+    progress = ProgressMeter(tr("copying"), sum(s.bytes for share in shares.values() for s in share), emit)
+    async with deployment.locked("restore"):
+        await _remove_relayed(deployment, folders)  # left over from a killed restore
+        for name, folder in folders.items():
+            for snapshot in shares[name]:
+                script = script_on(origin.deployment, host_for(origin.state, snapshot))
+                await relay(script, backup, snapshot, deployment.fleet.hosts[name], folder, progress)
+    progress.end()
+
+
+async def _remove_relayed(deployment: Session, folders: Mapping[str, str]) -> None:
+    removals = (deployment.fleet.hosts[n].run(shlex.join(["rm", "-rf", each])) for n, each in folders.items())
+    await asyncio.gather(*removals, return_exceptions=True)
 
 
 async def _wait_for_start(job: Job, name: str) -> None:
@@ -269,9 +330,12 @@ async def _binary(origin: Side, name: str, headers: Mapping[ShardSnapshot, _Head
 
     That is the host's own one if it reads them. For a chain it must be the version that wrote it, because another might
     ignore a command without an error. Otherwise the host gets the newest server, as the operator's computer would.
+    Modules are loaded only by the host's own program.
     """
     own = origin.state.installed.get(name)
     series = own and Engine(own.engine.flavor, Version(own.engine.version.major, own.engine.version.minor))
+    if own and any(snapshot.modules for snapshot in headers):
+        return own.server
     if own and all(
         header.writer == series or (not snapshot.chain and own.engine.loads_from(header.writer))
         for snapshot, header in headers.items()

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from redkeep.backup.absenthosts import start_guard
-from redkeep.backup.backups import Backup
+from redkeep.backup.backups import Backup, ShardSnapshot
 from redkeep.backup.create import new_id, stored_backup, take_snapshots
 from redkeep.backup.download import temporary_folders
 from redkeep.backup.expired import KeyCounts
@@ -31,7 +31,9 @@ from redkeep.backup.restore.fill.keys import Part, download_all
 from redkeep.backup.restore.fill.loading import Loading
 from redkeep.backup.restore.fill.sources import Sources, memory_of
 from redkeep.backup.restore.guards import Examination
+from redkeep.backup.restore.modulerules import needs_files
 from redkeep.backup.restore.places.guest import remove_guest
+from redkeep.backup.restore.places.relay import relayed_script
 from redkeep.backup.restore.request import Copied, RestorePlan, SavedFile
 from redkeep.backup.restore.steps import run_steps
 from redkeep.backup.snapshotsources import snapshot_sources
@@ -45,6 +47,7 @@ from redkeep.model.advice import Run
 from redkeep.model.behind import BEHIND, Missed, hosts_behind
 from redkeep.model.events import Approval, Note
 from redkeep.model.files import RemoteFile
+from redkeep.model.modules import load_lines
 from redkeep.model.sizes import human
 from redkeep.planning.budget import load_needs
 from redkeep.planning.hostfiles.acl import GUEST
@@ -132,6 +135,7 @@ class _Host:
         self._request, self._target, self._stack, self._emit = request, target, stack, member.emit
         self._folder = Path(request["data_root"] or context.folder)
         self._part: Part | None = None
+        stack.callback(self._remove_relayed)
         #: the record of unfinished commands; ``None`` on a host that only reads the store for another deployment
         self._record: dict[str, Any] | None = request["record"]
         self.loading = loading = Loading(request, member.emit, stack)
@@ -139,6 +143,7 @@ class _Host:
             *(self.examine, self.make_room, self.take, self.put_request, self.copy, self.put_owner),
             *(
                 self.can_copy,
+                self.lost_by_copying,
                 loading.stage,
                 loading.stage_late,
                 loading.unstage,
@@ -185,6 +190,9 @@ class _Host:
             own = replace(self.plan.backup, snapshots=snapshots)
             folders = self._stack.enter_context(temporary_folders(self._folder, own, None))
             binary = await binary_at(Path(request["binary"]), self._emit)
+            if request["modules_file"]:
+                text = await self._local.read(request["modules_file"]) or b""
+                binary = replace(binary, modules=load_lines(text.decode()))
             self._part = Part(list(folders.values()), binary, self._target, self.plan.options, self._emit)
             self._stack.push_async_callback(self._part.unload)
             sources = Sources(self._part, self.plan, self._target, request["loading"], request["memory"])
@@ -192,8 +200,21 @@ class _Host:
             if not files:
                 largest = max(request["memory"][each.name] for each in snapshots)
                 self._require(tr("free memory"), load_needs(largest), available_memory())
-            await download_all(own, folders, lambda _: self.script, self._emit)
+            await download_all(own, folders, self._script_for, self._emit)
+            self._remove_relayed()
             return (await (sources.examine() if files else self._part.examine(request["loading"]))).as_json()
+
+    def _script_for(self, snapshot: ShardSnapshot) -> Script:
+        folder = self._request["relayed"]
+        return relayed_script(self._local, folder, snapshot) if folder else self.script
+
+    def _remove_relayed(self) -> None:
+        if self._request["relayed"]:
+            shutil.rmtree(self._request["relayed"], ignore_errors=True)
+
+    async def lost_by_copying(self) -> list[str]:
+        with self._or_unfit():
+            return sorted(await self._part.lost_by_copying()) if self._part else []
 
     async def make_room(self, incoming: int, present: int) -> None:
         """Each server of this host is going to get ``incoming`` bytes of keys, and has ``present`` bytes."""
@@ -317,7 +338,7 @@ class _Hosts:
 
     async def examine(self) -> Examination:
         # Files might be what has interrupted an earlier run. So the next one copies the keys, if the hosts can.
-        continues = self._own.plan.later_copies is not None
+        continues = self._own.plan.later_copies is not None and not self._request["has_modules"]
         self._files = bool(self._request["loading"]) and not (
             continues and all(await self._team.each(self._own.can_copy))
         )
@@ -326,13 +347,16 @@ class _Hosts:
         )
         self._incoming = found.incoming
         if not self._files:
-            await self._make_room()
+            await self._prepare_copy()
         return found
 
-    async def _make_room(self) -> None:
+    async def _prepare_copy(self) -> None:
         await self._target.refresh()
         count = len(self._target.nodes)
         await self._team.each(self._own.make_room, self._incoming // count, self._target.memory // count)
+        answers = await self._team.each(self._own.lost_by_copying) if self._request["has_modules"] else []
+        if types := {name for answer in answers for name in answer}:
+            raise needs_files(types, self._request["obstacle"])
 
     async def approve(self, approval: Approval) -> bool:
         if self._own.plan.options.yes:
@@ -421,7 +445,7 @@ class _Hosts:
             return False
         if not (staged := all(await self._team.each(self._own.loading.stage))):
             await self._team.each(self._own.loading.unstage)
-            await self._make_room()
+            await self._prepare_copy()
         return staged
 
     async def load(self) -> tuple[Copied, KeyCounts]:
