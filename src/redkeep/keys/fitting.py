@@ -19,7 +19,9 @@ from redkeep.messages import tr
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability
 from redkeep.model.finding import either, listed
+from redkeep.model.makersmodules import modules_line, unmatched
 from redkeep.wire import replies
+from redkeep.wire.moduledata import loaded_modules
 
 #: The first RDB version whose streams can have idempotent producers.
 _RDB_WITH_PRODUCERS = 13
@@ -54,6 +56,10 @@ class Misfit(NamedTuple):
         return tr("{key} (database {database})", key=key, database=self.database) if self.database else key
 
 
+def is_module_type(kind: str) -> bool:
+    return kind not in READ_COMMANDS and kind not in ("stream", *_TYPE_TEXTS)
+
+
 async def require_storable(
     source: Primaries,
     target: Primaries,
@@ -72,8 +78,8 @@ async def require_storable(
     )
     if misfits := await find_misfits(source, target, match=match, databases=databases):
         more = tr(", nor {count:,} more of the keys", count=len(misfits) - 1) if len(misfits) > 1 else ""
-        if any(each.problem == "type" and each.info.kind not in _TYPE_TEXTS for each in misfits):
-            other_engine = tr("Redkeep loads no modules, so keep these keys on another server")
+        if any(is_module_type(each.info.kind) for each in misfits):
+            other_engine = await _module_advice(source)
         remedies = either(dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
         raise RefusedError(
             tr("{misfit}, which {engine} cannot store{more}", misfit=misfits[0], engine=engine, more=more),
@@ -137,7 +143,15 @@ async def might_not_fit(source: Primaries, target: Primaries) -> bool:
     await source.refresh()
     if _lacks_field_expiry(source, target) or _has_newer_streams(source, target):
         return True
-    return bool(await _modules(source) - await _modules(target))
+    for node in source.nodes:
+        own = await loaded_modules(node.client)
+        for other in target.nodes:
+            if own is None or ("vadd" in command_categories(node.engine) and await _lacks_vector_sets(other)):
+                return True
+            same_flavor = node.engine.flavor == other.engine.flavor
+            if own and unmatched(own, await loaded_modules(other.client) or (), same_flavor=same_flavor):
+                return True
+    return False
 
 
 def _lacks_field_expiry(source: Primaries, target: Primaries) -> bool:
@@ -169,16 +183,20 @@ async def make_storable(source: Primaries, misfits: Sequence[Misfit]) -> None:
     await source.refresh()
 
 
-async def _modules(side: Primaries) -> set[str]:
-    """Returns the names of the modules that can add types. A server that does not list them might have any."""
-    names: set[str] = set()
-    for node in side.nodes:
-        (modules,) = await node.client.pipeline([("MODULE", "LIST")])
-        if isinstance(modules, ReplyError):
-            names.add(f"unknown modules of {side.title}")
-        else:
-            names |= {replies.text(module[1]) for module in modules}
-    return names - {"lua"}  # Valkey 9.1 lists its scripting engine
+async def _lacks_vector_sets(node: Primary) -> bool:
+    """Redis 8 can be built without them."""
+    (entries,) = await node.client.pipeline([("COMMAND", "INFO", "VADD")])
+    return not (isinstance(entries, list) and any(entries))
+
+
+async def _module_advice(source: Primaries) -> str:
+    advice = tr("load the same module on the target, in the same or a newer version")
+    if modules := await loaded_modules(source.nodes[0].client):
+        advice += tr(
+            ". This line of a deployment file loads all modules of the source: `{line}`",
+            line=modules_line(modules),
+        )
+    return advice
 
 
 async def _expiring_fields(node: Primary, info: KeyInfo) -> list[bytes]:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from redkeep.model.memoryuse import MemoryUse
+from redkeep.model.modules import LoadedModule
 from redkeep.model.topology import Address
 from redkeep.model.usage import Connection
 from redkeep.model.values import Value
@@ -76,6 +77,8 @@ class SlowCommand(Value):
 class Details(Value):
     slot_owners: tuple[SlotOwner, ...] = ()
     modules: tuple[str, ...] = ()
+    #: those that are not built in, with their paths
+    module_files: tuple[LoadedModule, ...] = ()
     samples: tuple[Sample, ...] = ()
     sentinel_id: str = ""
     #: the tested administrative commands that exist (not renamed or disabled); ``None`` if unknown

@@ -13,6 +13,7 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
 from redkeep.model.checkup import number
+from redkeep.model.modules import LoadedModule
 from redkeep.model.nodedetails import (
     FLUSH,
     AclLogEntry,
@@ -139,6 +140,7 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
     return Details(
         slot_owners=_slot_owners(id_or_slots) if view.cluster else (),
         modules=_module_names(results["modules"]),
+        module_files=_module_files(results["modules"]),
         samples=samples,
         commands=_command_names(results["commands"]),
         stalls=_longest_latencies(results["latency"]),
@@ -263,6 +265,12 @@ async def resample_replication(client: Client, details: Details, since: float) -
     except (WireError, ValueError):
         return details
     return replace(details, second_sample=sample, sample_seconds=seconds)
+
+
+def _module_files(reply: Any) -> tuple[LoadedModule, ...]:
+    with suppress(ValueError, KeyError, TypeError):
+        return replies.module_list(_items(reply))
+    return ()
 
 
 def _module_names(reply: Any) -> tuple[str, ...]:

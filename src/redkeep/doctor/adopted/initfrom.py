@@ -34,6 +34,7 @@ from redkeep.planning.oldservers.obstacles import (
     obstacles,
     or_migrate,
     way_to_take_over,
+    with_modules,
 )
 from redkeep.planning.oldservers.sockets import socket_path
 from redkeep.planning.placing.networks import LOOPBACK
@@ -151,7 +152,7 @@ def _obstacle(checkup: Checkup, init: Run) -> str:
     """Returns the first reason against a takeover, and what to do."""
     for node, view in checkup.answering:
         visit = checkup.visit(node)
-        tls, modules = bool(visit and visit.tls), node.details.modules
+        tls, modules = bool(visit and visit.tls), {*node.details.modules, *view.module_names}
         reasons = joined("; ", dict.fromkeys([*([USES_TLS] if tls else []), *obstacles(view, modules)]))
         if not reasons:
             continue
@@ -169,11 +170,15 @@ def _obstacle(checkup: Checkup, init: Run) -> str:
                 reasons=reasons,
                 step=step if has_no_port(view) else or_migrate(step, source, mode_of(checkup)),
             )
-        return tr(
-            "Redkeep cannot take over {node}: {reasons}. To have Redkeep operate the data, ",
-            node=node.name,
-            reasons=reasons,
-        ) + migrate_instead(source, mode_of(checkup))
+        return (
+            tr(
+                "Redkeep cannot take over {node}: {reasons}. To have Redkeep operate the data, ",
+                node=node.name,
+                reasons=reasons,
+            )
+            + with_modules(m for n, v in checkup.servers for m in n.details.module_files or v.modules)
+            + migrate_instead(source, mode_of(checkup))
+        )
     return ""
 
 

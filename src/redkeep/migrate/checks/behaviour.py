@@ -14,7 +14,7 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.checks.firstlook import CACHED_SCRIPTS, first_counts
-from redkeep.migrate.checks.requirements import missing_modules
+from redkeep.migrate.checks.modules import missing_modules
 from redkeep.migrate.checks.users import accounts_are_applied, missing_logins
 from redkeep.migrate.oldserver import command_calls, missing_commands, optional
 from redkeep.migrate.result import Change
@@ -52,6 +52,13 @@ _SETTINGS = {
     "min-replicas-to-write": tr("whether writes fail without replicas"),
     "min-replicas-max-lag": tr("when a replica counts as missing"),
     "appendfsync": tr("how many writes a power cut loses"),
+    **dict.fromkeys(
+        (
+            *("search-default-dialect", "search-max-search-results", "bf-error-rate", "bf-initial-size"),
+            *("ts-retention-policy", "ts-duplicate-policy", "ts-compaction-policy"),
+        ),
+        tr("the defaults and limits of a module's commands"),
+    ),
 }
 #: Limits. Applications notice only one that is lower than before.
 _LIMITS = {
@@ -70,6 +77,8 @@ _IN_INFO = {
 #: Commands that applications are known to send, that the application user may not run, and that neither Redkeep nor
 #: replicas or Sentinels send before the cutover.
 _ADMIN_COMMANDS = ("config|set", "bgsave", "save", "bgrewriteaof", "debug", "migrate", "client|unblock")
+#: The beginnings of the modules' internal commands, which COMMAND INFO hides, and of those that ``modules.py`` sends.
+_NOT_OF_APPLICATIONS = ("_ft.", "ft._", "search.", "timeseries.", "tfunction", "graph.list")
 #: Commands that Redkeep's own test of a deployment needs, and names that COMMAND INFO does not know in every version.
 _NEVER_DENIED = frozenset(("ping", "info", "set", "get", "del", "quit", "sentinel", "auth", "hello", "reset"))
 
@@ -217,7 +226,8 @@ async def _rules_of_application(node: Primary) -> list[str] | None:
 
 async def _denies_as_written(sides: Sides) -> bool:
     running = allowed_commands(await _rules_of_application(sides.new) or (), sides.new.engine)
-    return running - {"publish"} <= _application_commands(sides)
+    of_engine = running & command_categories(sides.new.engine).keys()
+    return of_engine - {"publish", "module|list"} <= _application_commands(sides)
 
 
 async def _denied_commands(sides: Sides) -> list[Change]:
@@ -291,7 +301,8 @@ async def behaviour_warnings(sides: Sides) -> list[str]:
             tr("in a Cluster, each primary announces only its own keys: subscribe to keyspace events on all")
         )
     calls, first = await command_calls(old) or {}, await first_counts(sides)
-    absent = await missing_commands(sides.new, sorted({name.partition("|")[0] for name in calls})) or []
+    received = {name.partition("|")[0] for name in calls if not name.startswith(_NOT_OF_APPLICATIONS)}
+    absent = await missing_commands(sides.new, sorted(received)) or []
     if used := used_commands(calls, absent):
         warnings.append(
             tr(

@@ -5,6 +5,11 @@ from __future__ import annotations
 from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primary, primaries_of
 from redkeep.messages import tr
+from redkeep.migrate.checks.modules import (
+    module_obstacle,
+    require_no_indexes,
+    require_only_keys,
+)
 from redkeep.migrate.control import config_get
 from redkeep.migrate.copy.keywork import require_storable
 from redkeep.migrate.oldserver import optional, renamed_writes, replication_refusal, watching_sentinel
@@ -158,6 +163,8 @@ async def check_before_start(sides: Sides, *, by_copy: bool) -> str:
         )
     await check_databases(sides)
     await check_empty(sides)
+    if copy_reason:
+        await require_only_keys(sides, copy_reason)
     await require_storable(sides, sides.new_primaries)
     if not copy_reason:
         await _check_sentinels(sides)
@@ -173,26 +180,14 @@ async def _why_no_replication(sides: Sides) -> str:
         return tr("{engine} is too old", engine=old.name)
     if not new.loads_from(old):
         return tr("{new} cannot read snapshots of {old}", new=new.name, old=old.name)
-    if modules := await missing_modules(sides):  # a module can write into snapshots although no key uses it
-        return tr("the old server has modules that the new one lacks: {modules}", modules=", ".join(modules))
+    if obstacle := await module_obstacle(sides):
+        return obstacle
     if renamed := await renamed_writes(sides.old):
         return tr(
             "clients write with renamed commands ({commands}), which the new server would skip",
             commands=listed(renamed).upper(),
         )
     return await replication_refusal(sides.old)
-
-
-async def missing_modules(sides: Sides) -> list[str]:
-    """Returns the modules that only the old server has. Empty if it does not list them."""
-    old, new = [
-        {
-            str(replies.flat_map(module)["name"])
-            for module in await optional(node.client, "MODULE", "LIST") or ()
-        }
-        for node in (sides.old, sides.new)
-    ]
-    return sorted(old - new - {"vectorset", "lua"})  # Redis 8 and Valkey 9.1 list built-in parts as modules
 
 
 async def check_databases(sides: Sides) -> None:
@@ -260,6 +255,7 @@ async def check_empty(sides: Sides) -> None:
     if sides.into_cluster:
         for node in primaries_of(sides.state):
             await _check_no_keys(sides, node.name, await sides.deployment.fleet.client(node))
+    await require_no_indexes(sides)
 
 
 async def _check_no_keys(sides: Sides, name: str, client: Client) -> None:

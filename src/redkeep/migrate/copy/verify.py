@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 
 from redkeep.errors import WireError
 from redkeep.keys.comparing import CompareResult, Difference, common_features, compare, differences
 from redkeep.keys.copying import copy_keys
+from redkeep.keys.digests import same_expiry
+from redkeep.keys.fitting import is_module_type
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import KeyInfo, key_infos
@@ -109,7 +111,8 @@ async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> Comp
 
 async def _recheck(source: Primaries, target: Primaries, keys: list[bytes], emit: Emit) -> dict[bytes, str]:
     """Returns the keys that differ in every one of several comparisons."""
-    large = {info.key: info for info in await key_infos(source.nodes[0], keys) if info and info.large}
+    infos = await key_infos(source.nodes[0], keys)
+    large = {info.key: info for info in infos if info and info.large and not is_module_type(info.kind)}
     reasons = await _recheck_small(source, target, [key for key in keys if key not in large])
     for key, info in large.items():
         name = repr(key[:80].decode(errors="replace"))
@@ -198,7 +201,8 @@ async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> 
     for node, indexes in source.by_node(keys):
         batch = [keys[i] for i in indexes]
         infos = await key_infos(node, batch)
-        for portion in split_by_size(infos):
+        replicated = await _replicated_module_keys(node, target, infos)
+        for portion in split_by_size([info for info in infos if info and info.key not in replicated]):
             details = await differences(node, target, portion, common_features(source, target))
             reasons |= {info.key: what for info, what in zip(portion, details, strict=True) if what}
         not_in_source += [key for key, info in zip(batch, infos, strict=True) if info is None]
@@ -207,6 +211,25 @@ async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> 
         replies = await node.client.all([("EXISTS", key) for key in batch])
         reasons |= {key: "only in the target" for key, exists in zip(batch, replies, strict=True) if exists}
     return reasons
+
+
+async def _replicated_module_keys(
+    node: Primary, target: Primaries, infos: Sequence[KeyInfo | None]
+) -> set[bytes]:
+    """Returns the keys of modules that a replica has with the same type and expiry.
+
+    Only the module can read such a value, and the dumps of equal values can differ. A replica with the same modules
+    (``checks/modules.py``) has run the same commands.
+    """
+    replica, own = target.nodes[0], [info for info in infos if info and is_module_type(info.kind)]
+    if not own or target.cluster or replica.info.get("role") != "slave":
+        return set()
+    exact = node.exact_expiry and replica.exact_expiry
+    return {
+        info.key
+        for info, other in zip(own, await key_infos(replica, [info.key for info in own]), strict=True)
+        if other and other.kind == info.kind and same_expiry(info.expires, other.expires, exact=exact)
+    }
 
 
 async def copy_again(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:

@@ -12,6 +12,9 @@ from redkeep.keys.comparing import CompareResult
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
+from redkeep.migrate.checks.modules import (
+    require_modules,
+)
 from redkeep.migrate.checks.requirements import check_empty
 from redkeep.migrate.control import REFUSE_WRITES, config_set, is_primary, replication_info
 from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result
@@ -91,6 +94,7 @@ async def replicate_from_old(sides: Sides) -> None:
 
 
 async def _make_replica(sides: Sides) -> None:
+    await require_modules(sides)
     await refuse_lost_keys(sides, sides.new_as_source)
     await stop_reconnecting(sides)
     info = await replication_info(sides.new)

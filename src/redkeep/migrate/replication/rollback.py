@@ -27,7 +27,10 @@ def can_full_sync(sides: Sides) -> bool:
 
 def why_incompatible(sides: Sides) -> str:
     """Returns why the old server can never replicate from the new one, or an empty string."""
-    return why_no_replica(sides.migration, sides.old.engine, sides.new.engine, tls=sides.new_uses_tls)
+    return (
+        why_no_replica(sides.migration, sides.old.engine, sides.new.engine, tls=sides.new_uses_tls)
+        or sides.facts.module_gap
+    )
 
 
 def replication_login(sides: Sides) -> dict[str, str]:

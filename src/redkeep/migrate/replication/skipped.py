@@ -21,6 +21,7 @@ from redkeep.migrate.copy.keywork import check_keys, require_storable
 from redkeep.migrate.copy.verify import (
     compare_all,
     copy_again,
+    diff_keys,
     examples,
     skipped_commands,
     wait_for_offset,
@@ -77,6 +78,9 @@ async def stop_writes_and_repair(sides: Sides) -> Repair:
     copied: list[tuple[int, bytes]] = []
 
     async def repair(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
+        # Equal keys of modules can be among them, and RESTORE would cut their links to other keys.
+        if sides.state.desired.modules and not (keys := list(await diff_keys(source, target, keys))):
+            return {}
         copied.extend((sides.old.database, key) for key in keys)
         async with _writable(sides.old):
             return await copy_again(source, target, keys)

@@ -10,6 +10,9 @@ from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
 from redkeep.migrate.checks.lateusers import late_user_changes
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
+from redkeep.migrate.checks.modules import (
+    require_only_keys,
+)
 from redkeep.migrate.checks.requirements import check_databases, check_no_open_slots, check_still_primary
 from redkeep.migrate.copy.bycopy import pause_seconds, save_copy
 from redkeep.migrate.copy.failovers import wait_for_new_replicas
@@ -77,6 +80,7 @@ async def _stop_writes_and_copy(sides: Sides, target: Primaries) -> None:
     await check_no_open_slots(sides)
     await check_databases(sides)
     await refuse_lost_keys(sides, target)
+    await require_only_keys(sides)
     await require_storable(sides, target)
     await remember_old_server(sides)
     async with key_work(sides, sides.job) as work:
@@ -87,6 +91,7 @@ async def _stop_writes_and_copy(sides: Sides, target: Primaries) -> None:
             blocked = await stop_writes(sides, fence, undo=True)
             copied = await work.run(KeySteps.last_copy, last=True, blocked=blocked)
             await _check_both_sides(sides, target)
+            await require_only_keys(sides, scan=False)  # an index can be newer than the question
             if fence.settings:
                 await cancel_undo(sides, Run("migrate", "--cut-over"))
         except RedkeepError:

@@ -9,6 +9,9 @@ from redkeep.migrate.checks.behaviour import behaviour_warnings, changed_setting
 from redkeep.migrate.checks.compatibility import application_warnings
 from redkeep.migrate.checks.firstlook import first_counts
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
+from redkeep.migrate.checks.modules import (
+    require_only_keys,
+)
 from redkeep.migrate.checks.requirements import (
     check_address,
     check_before_start,
@@ -32,6 +35,8 @@ from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.front import require_front, stand_in_front
 from redkeep.migrate.steps.settings import stop_replicating
 from redkeep.model.events import Note, question
+from redkeep.model.finding import listed
+from redkeep.model.makersmodules import ONLY_KEYS, SEARCH
 from redkeep.state.unfinished import FIRST_STEP
 
 
@@ -49,6 +54,8 @@ async def check_requirements(sides: Sides) -> None:
         return
     if sides.resumed:
         await check_databases(sides)
+        if sides.migration.copied or choices.by_copy:
+            await require_only_keys(sides)
     else:
         sides.why_no_replication = await check_before_start(sides, by_copy=choices.by_copy)
         sides.migration = replace(sides.migration, copied=bool(sides.why_no_replication))
@@ -116,6 +123,15 @@ async def may_begin(sides: Sides) -> None:
         text = tr("copy {count:,} keys from {source}?", count=count, source=sides.migration.source)
         detail = tr(
             "Applications are not affected. Later, writes must stop while --cut-over copies the last changes."
+        )
+    elif names := sorted({module.name for module in sides.state.desired.modules} - ONLY_KEYS - SEARCH):
+        sides.emit(
+            Note(
+                tr(
+                    "If the deployment has data of {modules} outside keys, that is replaced.",
+                    modules=listed(names),
+                )
+            )
         )
     require_front(sides)
     await sides.confirm(text, detail)

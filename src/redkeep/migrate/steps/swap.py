@@ -17,6 +17,9 @@ from redkeep.messages.recognition import recognized
 from redkeep.migrate.checks.lateusers import late_user_changes
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
 from redkeep.migrate.checks.marks import take_mark
+from redkeep.migrate.checks.modules import (
+    require_modules,
+)
 from redkeep.migrate.checks.requirements import check_databases, check_room
 from redkeep.migrate.control import (
     config_set,
@@ -116,6 +119,7 @@ async def may_swap(sides: Sides) -> None:
 async def swap(sides: Sides) -> None:
     await refuse_lost_keys(sides, sides.new_as_source)  # the question might have waited for long
     await check_room(sides, back=False)
+    await require_modules(sides)
     await prepare_old(sides)
     await sides.store(phase="cut-over", moved_at=time.time())
     await stop_reconnecting(sides)

@@ -9,6 +9,8 @@ from typing import Literal
 
 from redkeep.messages import tr
 from redkeep.model.engine import Capability, Engine
+from redkeep.model.makersmodules import unmatched
+from redkeep.model.modules import LoadedModule
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
@@ -42,6 +44,7 @@ class OldView(Value):
     failure: str = ""
     #: command -> number of calls, if that was asked
     calls: Mapping[str, int] | None = None
+    modules: tuple[LoadedModule, ...] = ()
 
 
 class Found(Value):
@@ -80,6 +83,8 @@ class Facts(Value):
     found: Found = Found()
     #: the servers whose files were deleted, if the old server can replace their keys
     to_recreate: tuple[str, ...] = ()
+    #: why the old server's modules do not let it replicate from the new one, in any phase
+    module_gap: str = ""
 
 
 def new_server(migration: Migration | None, desired: Desired, observed: Observed) -> DesiredNode | None:
@@ -122,12 +127,15 @@ def facts_of(
         demoted = cluster and _required_replicas(view) >= IMPOSSIBLE_REPLICA_COUNT
         new = "primary" if view.role == "primary" and not demoted else "replica"
     linked, no_way_back = False, ""
+    module_gap = _module_gap(old, view) if view and view.modules and old.info else ""
     if view and view.role == "replica":
         linked = new == "replica" and not migration.copied and (view.link_up or view.syncing)
     elif view and old.info and not migration.copied:
         same_history = old.info.get("master_replid") == view.info["master_replid"]
         linked = same_history and old.info.get("master_link_status") == "up"
         no_way_back = _why_no_way_back(migration, old.info, view, tls=tls)
+        if old.role == "replica":
+            no_way_back = no_way_back or module_gap
     return Facts(
         migration,
         True,
@@ -143,7 +151,18 @@ def facts_of(
         no_way_back,
         _counted_loss(migration, old, view) if view and new == "replica" and not linked else Found(),
         _to_recreate(migration, old, desired, observed),
+        module_gap,
     )
+
+
+def _module_gap(old: OldView, new: NodeView) -> str:
+    """A replica without a module drops its writes, and exits at a full synchronization."""
+    same_flavor = Engine.from_info(dict(old.info)).flavor == new.engine.flavor
+    if names := unmatched(new.modules, old.modules, same_flavor=same_flavor):
+        return tr(
+            "the old server lacks these modules, or has older versions: {modules}", modules=", ".join(names)
+        )
+    return ""
 
 
 def _to_recreate(migration: Migration, old: OldView, desired: Desired, observed: Observed) -> tuple[str, ...]:

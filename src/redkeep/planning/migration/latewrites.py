@@ -8,6 +8,7 @@ from typing import Any
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.commands import commands_in
+from redkeep.model.makersmodules import WRITE_COMMAND
 from redkeep.planning.migration.record import Migration
 
 #: A JSON object, which is stored in ``Migration.mark``.
@@ -32,7 +33,8 @@ def counters_of(info: Mapping[str, str], calls: Mapping[str, int] | None) -> dic
         "run": info.get("run_id"),
         "saved": info.get("rdb_last_save_time"),
         "changes": info.get("rdb_changes_since_last_save"),
-        "calls": calls and sum(count for name, count in calls.items() if name in names),
+        "calls": calls
+        and sum(count for name, count in calls.items() if name in names or WRITE_COMMAND.fullmatch(name)),
     }
 
 

@@ -19,6 +19,7 @@ _ADDED = {
     "migrate users": ("named_users",),
     "migrate end": ("ending", "moved_at"),
     "migrate notices": ("earlier_copies",),
+    "migrate modules": ("left_behind",),
 }
 REQUESTS = (MIGRATE, *_ADDED)
 
@@ -68,6 +69,8 @@ class Migration(Value):
     moved_at: float = 0
     #: the IDs of the kept copies from before the migration; ``None`` if later ones might hold the only copy of a write
     earlier_copies: Sequence[str] | None = None
+    #: the data of modules that a copy may leave behind, because of --accept-loss (``migrate/checks/modules.py``)
+    left_behind: Sequence[str] = ()
 
     @classmethod
     def read(cls, requests: Mapping[str, Any]) -> Migration | None:

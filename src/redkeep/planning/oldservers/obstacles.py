@@ -10,8 +10,9 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
+from redkeep.model.makersmodules import modules_line
 from redkeep.model.migrateadvice import migrate_instead, source_url
-from redkeep.model.modules import BUILT_IN
+from redkeep.model.modules import BUILT_IN, LoadedModule
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import BUS_OFFSET, ClusterView, NodeView
 from redkeep.planning.placing.placement import host_of, port_of
@@ -105,6 +106,16 @@ def or_migrate(step: str, source: str, mode: str) -> str:
     return tr("{step}. If it must not restart, {migrate}", step=step, migrate=migrate) if step else migrate
 
 
+def with_modules(loaded: Iterable[LoadedModule]) -> str:
+    """Returns a clause that comes before the advice to migrate. Empty for servers without modules."""
+    if modules := {module.name: module for module in loaded}:
+        return tr(
+            "with the line `{line}` in the new deployment file, ",
+            line=modules_line(modules.values()),
+        )
+    return ""
+
+
 def _cluster_obstacles(cluster: ClusterView) -> Iterator[str]:
     counts = replica_counts(cluster)
     if len(counts) < _MIN_SHARDS:
@@ -141,5 +152,6 @@ def cannot_take_over(
     return RefusedError(
         tr("Redkeep cannot take over {name}: {why}; nothing was changed", name=name, why=why),
         where=name,
-        next=or_migrate(step, source, spec.mode),
+        next=with_modules(m for each in views.values() for m in each.modules)
+        + or_migrate(step, source, spec.mode),
     )

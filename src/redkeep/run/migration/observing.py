@@ -68,11 +68,13 @@ async def view_of_old(client: Client) -> OldView:
     text, setting = await client.pipeline([("INFO",), ("CONFIG", "GET", "min-slaves-to-write")])
     if isinstance(text, ReplyError):
         raise text
-    info = replies.info(text)
+    info, modules = replies.info(text), replies.info_modules(text)
     if info.get("role") == "slave":
-        return OldView("replica", info)
+        return OldView("replica", info, modules=modules)
     count = replies.text(setting[-1]) if isinstance(setting, list) and setting else ""
-    return OldView("fenced" if count.isdecimal() and int(count) >= CLOSED_COUNT else "primary", info)
+    return OldView(
+        "fenced" if count.isdecimal() and int(count) >= CLOSED_COUNT else "primary", info, modules=modules
+    )
 
 
 def facts_in(state: State, migration: Migration, old: OldView) -> Facts:
