@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.plan import Plan, Step
 from redkeep.model.sizes import duration, human
@@ -17,6 +18,8 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.cluster import cluster_views, primaries_by_shard
 from redkeep.planning.desired import Desired
+from redkeep.planning.modulemoves import require_removable, require_same_modules
+from redkeep.planning.modules.running import module_reason
 from redkeep.planning.replication import current_primary
 from redkeep.planning.reshard import Shard, SlotMove, data_bytes, distribute, move_steps
 
@@ -51,9 +54,20 @@ class TransferSize(Value):
 
 
 def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Yields the steps that move slots into new shards and out of removed shards."""
-    removed = _removed_shards(desired)
-    for move in scaling_moves(desired, observed):
+    """Yields the steps that move slots into new shards and out of removed shards. Raises ``RefusedError``."""
+    removed, moves = _removed_shards(desired), scaling_moves(desired, observed)
+    if desired.spec.mode == "cluster":
+        require_removable(desired, observed, removed)
+    try:
+        require_same_modules(desired, observed, moves)
+    except RefusedError:
+        # Once a new shard runs, only this plan can restart a server with its modules. The moves follow after that.
+        servers = desired.answering_servers(observed)
+        has_begun = any(node.shard in desired.joining for node, _ in servers)
+        if has_begun and not removed and any(module_reason(desired, *server) for server in servers):
+            return
+        raise
+    for move in moves:
         size = move_size(observed, move)
         receiver = (
             tr("a new shard") if desired.node(move.target).shard in desired.joining else tr("the others")

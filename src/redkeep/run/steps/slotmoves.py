@@ -17,6 +17,7 @@ from redkeep.planning.reshard import ATOMIC_PAUSE_SECONDS, move_method
 from redkeep.run.context import Context
 from redkeep.run.slotmoves.atomic import move_atomically, wait_for_migrations
 from redkeep.run.slotmoves.largekeys import find_large_keys
+from redkeep.run.slotmoves.moduledata import require_no_rules
 from redkeep.run.slotmoves.pendingentries import slots_to_move_by_key
 from redkeep.run.slotmoves.settle import settle
 from redkeep.run.slotmoves.slotsizes import require_room
@@ -78,6 +79,9 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
             async with context.move_state.reserve("atomic", source.name, target.name):
                 key_by_key = await _try_atomic(context, source, target, atomic, stop) + key_by_key
         if key_by_key and not stop.is_set():
+            if (view := context.observed.views.get(source.name)) and view.modules:
+                async with open_node(context.fleet, source) as sender:
+                    await require_no_rules(sender, view.module_names, key_by_key)
             async with (
                 context.move_state.reserve("migrate", source.name, target.name),
                 context.move_state.target_semaphores[target.name],

@@ -34,12 +34,14 @@ from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.hostfirewall import firewall_notes
 from redkeep.planning.identity import identities, is_copy
 from redkeep.planning.memorylimit import limit_note, neighbour_note
+from redkeep.planning.modulemoves import staying_data
 from redkeep.planning.modules.running import module_notes
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.placing.unsafesettings import unfiltered_bus_notes
 from redkeep.planning.removal import unreachable_host_notes
+from redkeep.planning.scaling import scaling_moves
 from redkeep.planning.takeover import user_notes
 from redkeep.planning.upgrade import one_way_note
 from redkeep.run.session import Session
@@ -167,6 +169,7 @@ def plan_notes(
     if is_converting(state.desired, observed) and state.desired.joining:
         yield tr("after these steps, apply connects the new shards, and moves hash slots to them")
     yield from module_notes(state.desired, observed, state.observation.module_trials)
+    yield staying_data(observed, scaling_moves(state.desired, observed))
     yield one_way_note(state.desired, observed)
     yield new_seeds_note(state.desired, observed)
     yield unused_hosts(with_network_zones(spec, observed.hosts), state.placement)
