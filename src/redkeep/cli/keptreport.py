@@ -77,7 +77,7 @@ def differences_text(result: Comparisons, request: Request, limit: int) -> str:
                 missing=len(found.missing),
                 changed=len(found.changed),
             )
-            if not (found.missing or found.changed):
+            if not (found.missing or found.changed or found.modules_left_out):
                 counts = (
                     tr("none is a lost write") if found.not_lost else tr("all are the same in the deployment")
                 )
@@ -170,7 +170,8 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
             steps.append(
                 wrapped(tr("The deployment's values can be newer, and --replace would undo their changes."))
             )
-    if any(not found.copy.dismissed for found in result.copies):
+    has_more = any(found.modules_left_out for found in result.copies)
+    if not has_more and any(not found.copy.dismissed for found in result.copies):
         steps.append(
             _advice(
                 tr("To end the notice and delete the old files"), Run("kept dismiss", *target).conditional

@@ -47,6 +47,8 @@ class LoadedCopy(Value):
     work: Path
     #: the files that were written last
     newest: DataSet
+    #: whether data of modules is among the ``problems``
+    lacks_modules: bool = False
 
 
 @contextlib.asynccontextmanager
@@ -84,6 +86,18 @@ async def load_copy(
             problems += data.problems
             if first and data.aof and not problems:
                 break
+        left_out = joined("; ", dict.fromkeys(text for data in sets for text in data.modules.descriptions()))
+        hint = tr("use another copy or a backup. To load the files with another program: --server PATH")
+        if left_out:
+            problems.append(
+                tr("the temporary server has no modules, so this is left out: {data}", data=left_out)
+            )
+            hint = tr(
+                "to read the data of modules, copy the folder {folder} before it expires, and start a server with "
+                "those modules and `--appendonly {aof}` in your copy",
+                folder=f"{copy.host}:{copy.path}",
+                aof="yes" if sets[0].aof else "no",
+            )
         if first is None:
             raise (UnreadableData if problems else EmptyCopy)(
                 tr(
@@ -91,12 +105,11 @@ async def load_copy(
                     reason=joined("; ", problems) or tr("they are empty"),
                 ),
                 where=f"{copy.host}:{copy.path}",
-                next=tr(
-                    "use another copy or a backup. To load the files with another program: --server PATH"
-                ),
+                next=hint,
             )
         await first[0].refresh()
-        yield LoadedCopy(first[0], tuple(problems), first[1], work, sets[0])
+        problems += [hint] if left_out else []
+        yield LoadedCopy(first[0], tuple(problems), first[1], work, sets[0], bool(left_out))
 
 
 def _title(data: DataSet) -> str:

@@ -12,6 +12,7 @@ from redkeep.keys.datafiles.aof import AofReader, AofSummary, KeyCounter
 from redkeep.keys.datafiles.content import Content, chunks, local_file
 from redkeep.keys.datafiles.manifest import NO_MANIFEST, listed_parts, numbered_parts
 from redkeep.keys.datafiles.rdb import VECTOR_SET, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.keys.leftout import ModuleData
 from redkeep.messages import tr
 from redkeep.model.finding import listed
 
@@ -32,6 +33,7 @@ class DataSet:
     databases: int = 16
     #: whether Redis 7.4 or later wrote the files, which Valkey cannot load
     needs_redis: bool = False
+    modules: ModuleData = field(default_factory=ModuleData)
 
     @property
     def modified(self) -> int:
@@ -79,11 +81,13 @@ def write_readable(data: DataSet, folder: Path, on_progress: Callable[[int], obj
                     rdb = _copy_rdb(data, name, content, copy, on_progress)
                     if data.aof and rdb.reached_end:
                         reader.read(content, rdb.end, name)
+                        data.modules.add_commands(reader, content, rdb.end)
                 elif name.endswith(".rdb"):
                     data.problems.append(tr("{name} is empty, or damaged from its first byte", name=name))
                 else:
                     reader.read(content, 0, name)
-        data.problems += _command_problems(reader.summary)
+                    data.modules.add_commands(reader, content, 0)
+        data.problems += _command_problems(reader.summary, data.modules)
         data.databases = min(max(data.databases, reader.summary.databases), _MAX_DATABASES)
         return copy.tell() > 0
 
@@ -95,6 +99,7 @@ def _copy_rdb(
 
     def keep(record: RdbRecord) -> bool:
         on_progress(record.end)
+        data.modules.add_record(content, record)
         if record.kind not in ("key", "database", "other") and record.module != VECTOR_SET:
             left_out.add(record.kind)
             return False
@@ -116,20 +121,12 @@ def _copy_rdb(
                 count=sum(rdb.keys.values()),
             )
         )
-    if "module key" in left_out:
-        data.problems.append(
-            tr(
-                "keys of modules ({modules}) in {name} were left out",
-                modules=listed(sorted(rdb.modules - {VECTOR_SET})),
-                name=name,
-            )
-        )
     data.databases = max(data.databases, max(rdb.keys, default=0) + 1)
     data.needs_redis = rdb.flavor == "redis" and rdb.version >= 12
     return rdb
 
 
-def _command_problems(aof: AofSummary) -> Iterator[str]:
+def _command_problems(aof: AofSummary, modules: ModuleData) -> Iterator[str]:
     if aof.damaged:
         places = listed(
             (
@@ -151,7 +148,7 @@ def _command_problems(aof: AofSummary) -> Iterator[str]:
         yield tr("the append-only file is cut off in the middle of a command; later writes are not in it")
     if aof.transactions_cut:
         yield tr("transactions without an end were left out: {count}", count=aof.transactions_cut)
-    if unknown := sorted(aof.left_out.keys() - {"function", "script"}):
+    if unknown := sorted(aof.left_out.keys() - {"function", "script", *map(str.lower, modules.writes)}):
         yield tr(
             "these commands were left out: {commands}", commands=listed(name.upper() for name in unknown)
         )

@@ -14,7 +14,7 @@ from redkeep.hosts.keptcopies import record_now
 from redkeep.kept.loading import LoadedCopy, load_copy
 from redkeep.kept.lostkeys import lost_keys
 from redkeep.kept.records import choose, observed_deployment, require_known_format, unreachable_hosts
-from redkeep.kept.undo import prepare_undo
+from redkeep.kept.undo import prepare_undo, require_undoable
 from redkeep.kept.writeback import Written, require_room, write_back
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.datafiles.content import text_of
@@ -65,6 +65,8 @@ class Comparison(Value):
     #: as in ``LostKeys``
     certain: bool = False
     changed_since: bool = False
+    #: whether the copy has data of modules, which is neither compared nor restored
+    modules_left_out: bool = False
 
     def as_json(self) -> dict[str, Any]:
         def entry(difference: Difference) -> dict[str, Any]:
@@ -81,7 +83,7 @@ class Comparison(Value):
             "only_in_copy": [entry(d) for d in self.missing],
             "other_value": [entry(d) for d in self.changed],
             "before_restore": self.copy.before_restore,
-            **self.as_dict("not_lost", "certain"),
+            **self.as_dict("not_lost", "certain", "modules_left_out"),
             "not_read": list(self.problems),
             **(self.written.as_json() if self.written else {}),
         }
@@ -95,8 +97,8 @@ class Comparisons(Value):
 
     @property
     def complete(self) -> bool:
-        """False if a copy has files, of which none could be loaded."""
-        return all(c.keys is not None or not c.problems for c in self.copies)
+        """False if a copy has files, of which none could be loaded, or data of modules."""
+        return all((c.keys is not None or not c.problems) and not c.modules_left_out for c in self.copies)
 
 
 async def show(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
@@ -185,7 +187,14 @@ async def _compare(copy: KeptCopy, loaded: LoadedCopy, live: Primaries, match: s
     found = [difference for difference in found if not difference.key.startswith(hidden)]
     found.sort(key=lambda difference: (difference.database, difference.key))
     missing, changed = [d for d in found if d.what == "missing"], [d for d in found if d.what != "missing"]
-    return Comparison(copy, result.equal + len(found), missing, changed, loaded.problems)
+    return Comparison(
+        copy,
+        result.equal + len(found),
+        missing,
+        changed,
+        loaded.problems,
+        modules_left_out=loaded.lacks_modules,
+    )
 
 
 async def _restore(
@@ -200,6 +209,7 @@ async def _restore(
     to_replace = found.changed if request.replace else ()
     if not found.missing and not to_replace:
         return Written()
+    await require_undoable(live, to_replace)
     await require_room(loaded.keys, live, [*found.missing, *to_replace])
     for problem in found.problems:
         emit(Note(tr("warning  {problem}", problem=problem)))

@@ -13,12 +13,13 @@ from collections.abc import AsyncIterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from redkeep.errors import UsageError
+from redkeep.errors import RefusedError, UsageError
 from redkeep.kept.loading import DATABASES, LoadedCopy
 from redkeep.kept.records import observed_deployment
 from redkeep.kept.writeback import batches
 from redkeep.keys.comparing import Difference, common_features, differences
 from redkeep.keys.copying import copy_keys
+from redkeep.keys.fitting import is_module_type
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_deployment
 from redkeep.keys.saving import save_snapshots
 from redkeep.keys.scanning import for_each_batch, split_by_size
@@ -40,6 +41,22 @@ class Undone(Value):
     left: int
     #: the command that puts back all overwritten values even so
     next: Run | None
+
+
+async def require_undoable(live: Primaries, to_replace: Sequence[Difference]) -> None:
+    """Raises ``RefusedError`` for a value of a module, which the temporary server could not save."""
+    async for batch in batches(to_replace, live):
+        for node, indexes in live.by_node(batch):
+            for info in await key_infos(node, [batch[i] for i in indexes]):
+                if info and is_module_type(info.kind):
+                    raise RefusedError(
+                        tr(
+                            "{key} is now a value of a module, which cannot be saved for an undo; nothing was changed",
+                            key=info.key[:60].decode(errors="backslashreplace"),
+                        ),
+                        where=node.name,
+                        next=tr("choose other keys with --keys PATTERN, or rename that key first"),
+                    )
 
 
 async def prepare_undo(

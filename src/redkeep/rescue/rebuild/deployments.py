@@ -14,6 +14,7 @@ from redkeep.messages.language import ENGLISH
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
+from redkeep.model.modules import BUILT_IN
 from redkeep.model.sizes import format_size, parse_size
 from redkeep.rescue.redis.datasets import DataSet, choose, in_order_of_choice
 from redkeep.usecases.init import host_lines, one_line, scalar
@@ -390,7 +391,8 @@ _DROPPED_SETTINGS = {
         "renamed commands have their original names again; applications may use them if their ACL allows it"
     ),
     "loadmodule": tr(
-        "modules are not loaded: an intruder might have installed them. Keys of a module's type need that module"
+        "the old disk's modules are not loaded: an intruder might have installed them. Install those that you need "
+        "from their makers, and list them under `modules`"
     ),
     "unixsocket": tr(
         "the Unix socket is gone: applications that used it must connect to the address and port"
@@ -422,6 +424,15 @@ def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]
     if any(file.get("flushes") for file in files):
         notes.append(
             tr("the append-only file holds a FLUSHALL or FLUSHDB, from malware or from the application")
+        )
+    snapshots = (file.get("preamble") or file for file in files)
+    if types := sorted({one_line(kind) for each in snapshots for kind in each.get("modules", ())} - BUILT_IN):
+        notes.append(
+            tr(
+                "the files have data of modules ({types}): `redkeep rescue redis` imports neither their keys nor "
+                "their indexes, and says how to keep them",
+                types=", ".join(types),
+            )
         )
     if versions := [int(file["rdb_version"]) for file in files if file.get("rdb_version")]:
         notes.append(

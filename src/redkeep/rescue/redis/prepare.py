@@ -26,7 +26,8 @@ from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.keys.datafiles.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
 from redkeep.keys.datafiles.rdb import VECTOR_SET, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
 from redkeep.keys.datafiles.reader import DamagedRdb
-from redkeep.messages import tr
+from redkeep.keys.leftout import ModuleData
+from redkeep.messages import joined, tr
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
 from redkeep.rescue.disk.tree import Content, Tree, chunks, error_text, text_of
@@ -149,8 +150,8 @@ class _Preparation:
     finished_bytes: int = 0
     #: the name of each write command -> the first key that it was used with; the first vector set counts as VADD
     first_keys: dict[str, bytes] = field(default_factory=dict)
-    #: the first few keys of modules that are not in the copy
-    module_keys: list[str] = field(default_factory=list)
+    #: what the files have of modules; with ``with_modules``, without the keys of a snapshot
+    modules: ModuleData = field(default_factory=ModuleData)
 
     def run(self, flush: int, emit: Emit) -> dict[str, Any]:
         if flush and self.data.kind == "rdb":
@@ -202,13 +203,10 @@ class _Preparation:
                     file.truncate(begin + copied)
         if aof:
             self.notes += _aof_notes(aof, self.with_scripts)
-            self.module_keys += [text_of(key[:60]) for name, key in self.first_keys.items() if "." in name]
-        if self.module_keys:
+        left_out = replace(self.modules, outside=set()) if self.with_modules else self.modules
+        if of_modules := joined("; ", left_out.descriptions()):
             self.notes.append(
-                tr(
-                    "keys of modules that are missing, among others: {keys}",
-                    keys=", ".join(self.module_keys[:8]),
-                )
+                tr("the temporary server has no modules, so this is left out: {data}", data=of_modules)
             )
         # An RDB file in a newer format may only seem damaged. It was copied unchanged, so the server can decide.
         rdb_damaged = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
@@ -232,7 +230,8 @@ class _Preparation:
             "commands": {n: text_of(key[:60]) for n, key in self.first_keys.items() if "." not in n},
             "dropped": dropped,
             "databases": databases,
-            "damaged": rdb_damaged or bool(aof and aof.damaged) or bool(self.module_keys),
+            "damaged": rdb_damaged or bool(aof and aof.damaged) or bool(of_modules),
+            "module_data": list(self.modules.descriptions()),
         }
 
     def _open(self, path: bytes) -> _ReadablePrefix:
@@ -261,8 +260,8 @@ class _Preparation:
             if record.module == VECTOR_SET:
                 self.first_keys.setdefault("vadd", record.name)
                 wanted = True
-            elif record.kind == "module key" and not wanted and len(self.module_keys) < 8:
-                self.module_keys.append(text_of(record.name[:60]))
+            elif not wanted or record.kind == "module":
+                self.modules.add_record(content, record)
             if record.kind in ("function", "script"):
                 self._save_script(record.kind, record.name)
                 wanted = self.with_scripts
@@ -295,15 +294,6 @@ class _Preparation:
                     of_all=of_all,
                 )
             )
-        if dropped["module keys"]:
-            self.notes.append(
-                tr(
-                    "{dropped:,} keys of modules ({modules}) "
-                    "are not in the copy: only a server with that module reads them (--server)",
-                    dropped=dropped["module keys"],
-                    modules=", ".join(sorted(rdb.modules - {VECTOR_SET})),
-                )
-            )
         return rdb
 
     def _copy_commands(
@@ -316,6 +306,7 @@ class _Preparation:
             begin = rdb.end if rdb.reached_end else contents[0][1].size
         for path, content in contents:
             reader.read(content, begin, path)
+            self.modules.add_commands(reader, content, begin)
             begin = 0
             self.finished_bytes += content.size
         self.first_keys = reader.first_keys | self.first_keys

@@ -36,7 +36,9 @@ from redkeep.keys.tempserver import (
     TemporaryServer,
     binary_at,
 )
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
+from redkeep.model.advice import Run
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability, Engine, EngineRequest, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
@@ -252,6 +254,19 @@ async def _rescue(
         shutil.rmtree(options.work / "engine", ignore_errors=True)
         release_if_unused(options.work)
         raise
+    if target and prepared["module_data"] and not options.allow_loss:
+        raise RefusedError(
+            tr(
+                "an import cannot carry the data of modules ({data}); nothing was changed",
+                data=joined("; ", map(recognized, prepared["module_data"])),
+            ),
+            where=prepared["files"][0]["path"],
+            next=tr(
+                "add --allow-loss to import only the other keys. To keep everything, load a copy of the files into an "
+                "isolated server with modules from their makers, never from the old disk. Then: {migrate}",
+                migrate=Run("migrate", "redis://HOST:6379").conditional,
+            ),
+        )
     origin = {"files": prepared["files"], "written": (prepared["rdb"] or {}).get("written_at")}
     # Another disk can appear at the same path. The earlier result might be the only copy of its data, so keep it.
     if (options.work / RESULT).exists():
@@ -474,6 +489,7 @@ def _build_report(
         "written_by": prepared["rdb"],
         "aof": prepared["aof"],
         "dropped": prepared["dropped"],
+        "module_data": prepared["module_data"],
         "engine": str(engine),
         "expired_at_load": expired,
         "refused_values": loading.refused,
