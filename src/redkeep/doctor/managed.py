@@ -11,6 +11,7 @@ from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.damagedcommand import judged
 from redkeep.model.kept import possible_losses
 from redkeep.model.loadfailure import load_failure
 from redkeep.model.nodedetails import ServerLog
@@ -31,6 +32,7 @@ from redkeep.observe.visits import PATIENCE, TIMEOUT, NodeReport, Route, Visitor
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.managedconf import saved_settings
+from redkeep.planning.identity import stored_modules
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
@@ -117,7 +119,12 @@ async def examine_deployment(
         promotions={primary.name: remedy for primary, remedy in promotions(state.desired, state.observed)},
         modules=frozenset(module.name for module in state.desired.modules),
         load_remedies={
-            name: load_remedy(state.desired, state.observed, state.desired.node(name), failure)
+            name: load_remedy(
+                state.desired,
+                state.observed,
+                state.desired.node(name),
+                judged(failure, stored_modules(state.observed.hosts)),
+            )
             for name, lines in logs.items()
             if (failure := load_failure(lines))
         },

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# salvage look|cut DATA_FOLDER SERVER AOF ERROR: makes the damaged files of a stopped server loadable (redkeep salvage).
+# salvage look|cut DATA_FOLDER SERVER AOF ERROR [NAME]: makes the damaged files of a stopped server loadable.
 #
 # AOF is "yes" if the server loads an append-only file. ERROR is the server's error, for the record of the kept copy.
+# NAME is the damaged name of a command (model/damagedcommand.py), which the engine's checker does not notice.
 # Runs as the servers' user. "look" changes nothing. Both print one of these lines first:
 #   intact                 the engine's checker finds no damage
+#   repeated               NAME occurs several times, so it is a real command
 #   cut LOST BYTES TIME    the append-only file is usable up to the damage, which is at this Unix time or later
 #   gaps LOST BYTES TIME   the same, but the damage is holes or torn transactions, and what follows them is usable
 #   snapshot UNIX_TIME     only the snapshot of this time is usable
@@ -12,7 +14,7 @@
 set -eu
 export LC_ALL=C
 umask 077
-ACTION=$1 SERVER=$3 AOF=$4 ERROR=$5
+ACTION=$1 SERVER=$3 AOF=$4 ERROR=$5 NAME=${6-}
 cd "$2"
 KEEP_SECONDS=$((7 * 86400))
 
@@ -59,12 +61,41 @@ examine_commands() {
     ((0 < lost && lost < total))
 }
 
+# offsets_of FILE NAME: prints the offset of each command with this name.
+offsets_of() {
+    grep -abxF -B 2 -- "$2"$'\r' "$1" | cut -b -100 | tr -d '\0\r' |
+        awk '/^[0-9]+:/ && second ~ /^[0-9]+-[*][0-9]+$/ { sub(/-.*/, "", second); print second }
+             { second = first; first = $0 }'
+}
+
+# examine_name: like examine_commands, for the command NAME. Fails if no part has it.
+examine_name() {
+    local i size from multi end found=0 lost=0 total=0 time=0
+    GAPS=()
+    for i in "${!PARTS[@]}"; do
+        size=$(stat -c %s "${PARTS[i]}") || return
+        total=$((total + size)) GAPS[i]=''
+        if ((found)); then GAPS[i]="damaged 0 $size" lost=$((lost + size)); fi
+        if [[ ${PARTS[i]} == *.rdb ]]; then continue; fi
+        for from in $(offsets_of "${PARTS[i]}" "$NAME" | head -n 2); do
+            multi=$(head -c "$from" "${PARTS[i]}" | offsets_of - MULTI | tail -n 1)
+            end=$(head -c "$from" "${PARTS[i]}" | offsets_of - EXEC | tail -n 1)
+            if ((${multi:--1} > ${end:--1})); then from=$multi; fi
+            found=$((found + 1)) GAPS[i]="damaged $from $size" lost=$((size - from))
+            time=$(time_before "${PARTS[i]}" "$from")
+        done
+    done
+    if ((found > 1)); then VERDICT=repeated; else VERDICT="cut $lost $total $time"; fi
+    ((found))
+}
+
 # Sets VERDICT. For "snapshot", also sets SNAPSHOT.
 examine() {
     local report
     "$SERVER" --version >/dev/null # a checker that cannot run must not look like damage
     if [ "$AOF" = yes ]; then
         read_parts
+        if [ -n "$NAME" ] && examine_name; then return; fi
         report=$(check_parts) && VERDICT=intact && return
         if examine_commands "$report"; then return; fi
     fi
@@ -82,7 +113,7 @@ examine() {
 
 examine
 echo "$VERDICT"
-[ "$ACTION" = cut ] && [ "$VERDICT" != intact ] || exit 0
+if [[ $ACTION != cut || $VERDICT == intact || $VERDICT == repeated ]]; then exit 0; fi
 id=$(keep_damaged '' "$ERROR")
 echo "kept $id"
 # Earlier errors in the log no longer count: see model/loadfailure.py. The gate needs the new files to be newer than the log.

@@ -15,6 +15,7 @@ from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import script
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.damagedcommand import damaged_command
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.loadfailure import LoadFailure
@@ -24,6 +25,7 @@ from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.identity import stored_modules
 from redkeep.planning.recovery import intact_copy, load_remedy
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
@@ -63,7 +65,20 @@ async def salvage(
         state = await begin_change(deployment, "salvage")
         node = state.desired.server(name, "redkeep salvage")
         failure = await _require_damage(deployment, state, node)
-        verdict = (await _run_script(deployment, node, "look", failure))[0]
+        verdict = (await _run_script(deployment, state, node, "look", failure))[0]
+        if verdict == "repeated":
+            raise RefusedError(
+                tr(
+                    "the files of {node} have this command several times, so it is no damage: {error}",
+                    node=node.name,
+                    error=failure.error,
+                ),
+                where=f"{node.host}: {node.paths.data}",
+                next=tr(
+                    "install the version of the module that has this command, and run {apply}",
+                    apply=Run("apply").conditional,
+                ),
+            )
         if verdict == "intact":
             raise RefusedError(
                 tr(
@@ -100,7 +115,7 @@ async def salvage(
             nonlocal kept
             await processes.stop(context, node)
             try:
-                lines = await _run_script(deployment, node, "cut", failure)
+                lines = await _run_script(deployment, state, node, "cut", failure)
                 kept = f"{node.paths.data}/kept/{lines[-1].removeprefix('kept ')}" if lines[1:] else ""
             finally:
                 await processes.launch(context, node)
@@ -144,8 +159,11 @@ async def _require_damage(deployment: Session, state: State, node: DesiredNode) 
     return failure
 
 
-async def _run_script(deployment: Session, node: DesiredNode, action: str, failure: LoadFailure) -> list[str]:
+async def _run_script(
+    deployment: Session, state: State, node: DesiredNode, action: str, failure: LoadFailure
+) -> list[str]:
     arguments = [action, node.paths.data, node.command[0], node.settings["appendonly"], failure.error]
+    arguments.append(damaged_command(failure.error, stored_modules(state.observed.hosts)))
     command = as_user(deployment.layout.user) + shlex.join(
         ["bash", "-c", script("salvage"), "salvage", *arguments]
     )

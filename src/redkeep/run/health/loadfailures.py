@@ -8,10 +8,12 @@ import shlex
 from redkeep.errors import EngineError, HostError
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
+from redkeep.model.damagedcommand import judged
 from redkeep.model.health import Condition
 from redkeep.model.loadfailure import LoadFailure, load_failure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.identity import stored_modules
 from redkeep.planning.recovery import intact_copy, load_remedy, loading_copy, promotions
 from redkeep.run.fleet import Fleet
 
@@ -36,7 +38,11 @@ async def start_logs(fleet: Fleet, desired: Desired, observed: Observed) -> dict
 async def load_failures(fleet: Fleet, desired: Desired, observed: Observed) -> dict[str, LoadFailure]:
     """Returns server -> why it cannot load its files."""
     logs = await start_logs(fleet, desired, observed)
-    return {name: failure for name, lines in logs.items() if (failure := load_failure(lines))}
+    return {
+        name: judged(failure, stored_modules(observed.hosts))
+        for name, lines in logs.items()
+        if (failure := load_failure(lines))
+    }
 
 
 async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed) -> list[Condition]:
