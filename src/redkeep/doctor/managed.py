@@ -11,9 +11,8 @@ from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
-from redkeep.model.damagedcommand import judged
+from redkeep.model.damagedcommand import judged_failure
 from redkeep.model.kept import possible_losses
-from redkeep.model.loadfailure import load_failure
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.timeline import CHECKED_PERIOD
@@ -119,14 +118,9 @@ async def examine_deployment(
         promotions={primary.name: remedy for primary, remedy in promotions(state.desired, state.observed)},
         modules=frozenset(module.name for module in state.desired.modules),
         load_remedies={
-            name: load_remedy(
-                state.desired,
-                state.observed,
-                state.desired.node(name),
-                judged(failure, stored_modules(state.observed.hosts)),
-            )
+            name: load_remedy(state.desired, state.observed, state.desired.node(name), failure)
             for name, lines in logs.items()
-            if (failure := load_failure(lines))
+            if (failure := judged_failure(lines, stored_modules(state.observed.hosts)))
         },
         unreplayable={node.name: found for node, found in zip(servers, replays, strict=True)},
         older_file=older.what if older else "",

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from redkeep.model.loadfailure import LoadFailure
+from redkeep.model.loadfailure import LoadFailure, load_failure
 from redkeep.model.modules import WRITES, Module
 
 _UNKNOWN = re.compile(r"Unknown command '(.+)' reading the append only file")
+#: The same error in the words of Valkey 9.1. The command's arguments follow.
+_OF_VALKEY = re.compile(r"Error (reading the append only file \S+), error: unknown command '([^']+)'.*")
 
 
 def damaged_command(error: str, modules: Sequence[Module]) -> str:
@@ -27,13 +29,16 @@ def damaged_command(error: str, modules: Sequence[Module]) -> str:
     return ""
 
 
-def judged(failure: LoadFailure, modules: Sequence[Module]) -> LoadFailure:
-    """Corrects what the log alone suggests, with the commands that the deployment's modules have."""
+def judged_failure(lines: Sequence[str], modules: Sequence[Module]) -> LoadFailure | None:
+    """Like ``load_failure``, but also uses the commands that the deployment's modules have."""
+    failure = load_failure([_OF_VALKEY.sub(r"Unknown command '\2' \1", line) for line in lines])
+    if failure is None:
+        return None
     if damaged_command(failure.error, modules):
         return LoadFailure(failure.error, damaged=True)
     if (match := _UNKNOWN.match(failure.error)) and match[1].lower() in _commands(modules):
         return LoadFailure(failure.error, damaged=False, lacks_module=True)
-    return failure
+    return failure if failure.lacks_module else load_failure(lines)
 
 
 def _commands(modules: Sequence[Module]) -> dict[str, str]:

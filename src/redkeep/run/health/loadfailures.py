@@ -8,9 +8,9 @@ import shlex
 from redkeep.errors import EngineError, HostError
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
-from redkeep.model.damagedcommand import judged
+from redkeep.model.damagedcommand import judged_failure
 from redkeep.model.health import Condition
-from redkeep.model.loadfailure import LoadFailure, load_failure
+from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.identity import stored_modules
@@ -39,9 +39,9 @@ async def load_failures(fleet: Fleet, desired: Desired, observed: Observed) -> d
     """Returns server -> why it cannot load its files."""
     logs = await start_logs(fleet, desired, observed)
     return {
-        name: judged(failure, stored_modules(observed.hosts))
+        name: failure
         for name, lines in logs.items()
-        if (failure := load_failure(lines))
+        if (failure := judged_failure(lines, stored_modules(observed.hosts)))
     }
 
 
