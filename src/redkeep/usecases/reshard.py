@@ -49,7 +49,7 @@ from redkeep.run.preconditions import require_all_hosts
 from redkeep.run.session import Session
 from redkeep.run.slotmoves.emptyshards import keep_empty_shards
 from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
-from redkeep.run.slotmoves.moduledata import require_no_indexes, require_no_rules
+from redkeep.run.slotmoves.moduledata import require_movable
 from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
 from redkeep.run.slotmoves.slotsizes import slot_bytes
 from redkeep.run.slotmoves.transfer import open_node
@@ -180,7 +180,11 @@ async def reshard(
                 _require_unchanged(deployment, unfinished_before)
                 await deployment.unfinished.put("reshard", None)
             return ReshardResult(MoveState(), 0.0)
-        await _check_modules(deployment, state, goal, request, emit)
+        moves = _remaining_moves(state, goal)
+        require_same_modules(state.desired, state.observed, moves)
+        await require_movable(deployment.fleet, state, moves)
+        if note := staying_data(state.observed, moves):
+            emit(Note(note))
         preview = await _preview(deployment, state, goal, stray, request, resumed=resumed)
         show(preview)
         await _check_memory(preview, state, spec, approve)
@@ -363,24 +367,6 @@ async def _preview(
     return ReshardPreview(
         deployment.spec.name, goal.request, tuple(estimates), len(to_repair), resumed, crossing
     )
-
-
-async def _check_modules(
-    deployment: Session, state: State, goal: ReshardGoal, request: ReshardRequest, emit: Emit
-) -> None:
-    """Raises ``RefusedError`` if the moves would lose data of a module."""
-    moves, observed = _remaining_moves(state, goal), state.observed
-    require_same_modules(state.desired, observed, moves)
-    for shard in _shards(state) if moves else ():
-        if modules := observed.views[shard.name].module_names:
-            async with open_node(deployment.fleet, state.desired.node(shard.name)) as node:
-                await require_no_indexes(node, modules)
-                for move in moves:
-                    method = planning.move_method(observed, move.source, move.target, request.max_pause)
-                    if move.source == shard.name and method == "migrate":
-                        await require_no_rules(node, modules, in_ranges(move.slots))
-    if note := staying_data(observed, moves):
-        emit(Note(note))
 
 
 async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:

@@ -73,15 +73,14 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
             owned = set(in_ranges((await sender.view()).me.slots))
             slots = [slot for slot in wanted if slot in owned]
             context.move_state.planned_slots -= len(wanted) - len(slots)
+            if view := context.observed.views.get(source.name):  # a rule can be newer than the plan
+                await require_no_rules(sender, view.module_names, slots)
             await _prepare_target(context, source, target, slots)
             atomic, key_by_key = await _split_by_method(context, source, target, slots, sender)
         if atomic and not stop.is_set():
             async with context.move_state.reserve("atomic", source.name, target.name):
                 key_by_key = await _try_atomic(context, source, target, atomic, stop) + key_by_key
         if key_by_key and not stop.is_set():
-            if (view := context.observed.views.get(source.name)) and view.modules:
-                async with open_node(context.fleet, source) as sender:
-                    await require_no_rules(sender, view.module_names, key_by_key)
             async with (
                 context.move_state.reserve("migrate", source.name, target.name),
                 context.move_state.target_semaphores[target.name],

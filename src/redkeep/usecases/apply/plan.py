@@ -42,7 +42,7 @@ from redkeep.planning.placing.unsafesettings import check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes
 from redkeep.planning.request import Request
-from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
+from redkeep.planning.scaling import TransferSize, scaling_moves, sync_size, total_move_size
 from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.synccost import plan_bytes
@@ -60,6 +60,7 @@ from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.readahead import Read
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
+from redkeep.run.slotmoves.moduledata import require_movable
 from redkeep.state.secrets.passwords import (
     password_from_environment,
     require_same_backup_key,
@@ -396,6 +397,7 @@ async def check_applicable(deployment: Session, state: State) -> None:
 
 async def _check_edit(deployment: Session, state: State) -> None:
     await require_harmless(deployment, state)
+    await require_movable(deployment.fleet, state, scaling_moves(state.desired, state.observed))
     if overflows := memory_overflows(state.desired, state.observed):
         spec = deployment.spec
         backlog = [("settings", "repl-backlog-size")] if "repl-backlog-size" in spec.settings else []
