@@ -42,7 +42,7 @@ from redkeep.planning.placing.unsafesettings import check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes
 from redkeep.planning.request import Request
-from redkeep.planning.scaling import TransferSize, scaling_moves, sync_size, total_move_size
+from redkeep.planning.scaling import TransferSize, scaling_moves, scaling_steps, sync_size, total_move_size
 from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import primary_hints
 from redkeep.planning.synccost import plan_bytes
@@ -397,7 +397,8 @@ async def check_applicable(deployment: Session, state: State) -> None:
 
 async def _check_edit(deployment: Session, state: State) -> None:
     await require_harmless(deployment, state)
-    await require_movable(deployment.fleet, state, scaling_moves(state.desired, state.observed))
+    if list(scaling_steps(state.desired, state.observed)):  # its own refusals come first
+        await require_movable(deployment.fleet, state, scaling_moves(state.desired, state.observed))
     if overflows := memory_overflows(state.desired, state.observed):
         spec = deployment.spec
         backlog = [("settings", "repl-backlog-size")] if "repl-backlog-size" in spec.settings else []
