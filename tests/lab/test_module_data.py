@@ -1,5 +1,7 @@
 """Data of modules in moves of hash slots, and in damaged files."""
 
+from functools import partial
+
 import pytest
 from redis.crc import key_slot
 
@@ -34,7 +36,8 @@ def test_a_fourth_shard_gets_keys_of_modules_under_writes(fresh_lab, tmp_path, e
 
             def write():
                 for key in (f"note:{len(values) % 300}", f"new:{len(values)}"):
-                    client.execute_command("NOTE.SET", key, value := str(len(values)))
+                    # redis-py fails at an ASK that names a node without hash slots.
+                    eventually(partial(client.execute_command, "NOTE.SET", key, value := str(len(values))))
                     values[key] = value
                 return apply.poll() is not None
 
