@@ -71,6 +71,8 @@ class KeyMover:
     async def move(self, counts: Mapping[int, int]) -> None:
         """Moves all keys of these slots. ``counts`` has the approximate number of keys in each slot."""
         left = {slot: count for slot, count in counts.items() if count}
+        # Slots that were empty can have got a key before they were marked.
+        left = left or await self.transfer.source.slots_with_keys(list(counts))
         keys_before, stalled_rounds = -1, 0
         if left and self._unblocks is None:
             info = replies.info(await self.transfer.source.client.call("INFO", "all"))
