@@ -19,7 +19,6 @@ from redkeep.kept.records import observed_deployment
 from redkeep.kept.writeback import batches
 from redkeep.keys.comparing import Difference, common_features, differences
 from redkeep.keys.copying import copy_keys
-from redkeep.keys.fitting import is_module_type
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_deployment
 from redkeep.keys.saving import save_snapshots
 from redkeep.keys.scanning import for_each_batch, split_by_size
@@ -48,7 +47,7 @@ async def require_undoable(live: Primaries, to_replace: Sequence[Difference]) ->
     async for batch in batches(to_replace, live):
         for node, indexes in live.by_node(batch):
             for info in await key_infos(node, [batch[i] for i in indexes]):
-                if info and is_module_type(info.kind):
+                if info and info.of_module:
                     raise RefusedError(
                         tr(
                             "{key} is now a value of a module, which cannot be saved for an undo; nothing was changed",

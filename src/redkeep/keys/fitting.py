@@ -56,10 +56,6 @@ class Misfit(NamedTuple):
         return tr("{key} (database {database})", key=key, database=self.database) if self.database else key
 
 
-def is_module_type(kind: str) -> bool:
-    return kind not in READ_COMMANDS and kind not in ("stream", *_TYPE_TEXTS)
-
-
 async def require_storable(
     source: Primaries,
     target: Primaries,
@@ -78,7 +74,7 @@ async def require_storable(
     )
     if misfits := await find_misfits(source, target, match=match, databases=databases):
         more = tr(", nor {count:,} more of the keys", count=len(misfits) - 1) if len(misfits) > 1 else ""
-        if any(is_module_type(each.info.kind) for each in misfits):
+        if any(each.info.of_module for each in misfits):
             other_engine = await _module_advice(source)
         remedies = either(dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
         raise RefusedError(

@@ -39,7 +39,7 @@ _MIB = 1 << 20
 _ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
 #: The errors of rdb.c and aof.c that name a module's type or command. Modules name their commands like JSON.SET.
 _OF_A_MODULE = re.compile(
-    r"The RDB file contains (?:AUX )?module data.*?'([\w-]{9})'|Unknown command '(\w{2,}\.[\w.]+)' reading"
+    r"The RDB file contains (?:AUX )?module data.*?'([\w-]{9})'|[Uu]nknown command '(\w{2,}\.[\w.]+)'"
 )
 _ERROR_WORDS = re.compile(
     r"error|can't|cannot|wrong|unknown|fatal|corrupt|fail|bad file|unexpected|short read|module|version|terminat|exiting|"

@@ -28,7 +28,10 @@ _NOT_DAMAGED = re.compile(
     r"|(?:Fatal error|Can't open the append-only file).*: (?:Permission denied|Read-only file system)"
 )
 #: ``lacked_module`` in hostscripts/gate/modules.sh has the same errors. Modules name their commands like JSON.SET.
-MODULE_DATA = r"The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
+MODULE_DATA = (
+    r"The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
+    r"|Error reading the append only file \S+, error: unknown command '\w{2,}\.[\w.]+'"
+)
 _LACKS_MODULE = re.compile(
     rf".*(?:{MODULE_DATA})|Module \S+ (?:failed to load|initialization failed|does not export)|Can't load module from"
     r"|Aborting \w+ startup because of ACL errors.*'[+-]\w+\.[\w.|]+'"

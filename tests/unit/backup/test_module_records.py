@@ -9,10 +9,8 @@ from redkeep.backup.backups import complete_backups, unreadable_backups
 from redkeep.backup.modules import require_names
 from redkeep.errors import DamagedRecord, NewerRecord, RefusedError
 from redkeep.hostscripts import script
-from redkeep.keys.datafiles.aof import AofReader, KeyCounter, replayed_commands
-from redkeep.keys.datafiles.content import local_file
 from redkeep.keys.moduledata import traces_in_files
-from redkeep.model.modules import BUILT_IN, LoadedModule, Module
+from redkeep.model.modules import BUILT_IN, LoadedModule
 
 ID = "20261224-140305"
 RECEIPT = {"id": ID, "name": "a-6379", "kind": "now", "slots": "all", "time": "2026-12-24T14:03:05Z"}
@@ -60,16 +58,3 @@ def test_files_without_a_record_show_their_modules(tmp_path):
     (tmp_path / "rdb").write_bytes(b"REDIS0009" + key + b"\xff" + bytes(8))
     (tmp_path / "aof").write_bytes(encoded("SELECT 0", "SET ab.c d", "BF.ADD b x"))
     assert traces_in_files(tmp_path / "rdb", tmp_path / "aof") == {"ReJSON-RL", "BF.ADD"}
-
-
-def test_a_copy_of_commands_has_those_of_the_loaded_modules(tmp_path):
-    module = Module("search", commands={"ft._createifnx": "w", "ft.config|set": "wa", "ft.dict|add": "w"})
-    wanted = encoded("_FT._CREATEIFNX i", "FT.DICT ADD x")
-    others = encoded("CONFIG SET a b", "FT.CONFIG SET a b", "_FT.CONFIG SET a b", "BF.ADD b x")
-    (tmp_path / "aof").write_bytes(others + bytes(9) + wanted)
-    copied = []
-    with local_file(tmp_path / "aof") as content:
-        AofReader(KeyCounter(), copied.append, module_commands=replayed_commands([module])).read(
-            content, 0, "aof"
-        )
-    assert b"".join(copied) == wanted

@@ -77,6 +77,7 @@ def test_a_record_cannot_add_lines_or_rights(forged):
         "Internal error in RDB reading offset 0, function at rdb.c:2753 -> The RDB file contains module data I can't load",
         "The RDB file contains AUX module data I can't load: no matching module 'scdtype00'",
         "Unknown command '_FT._CREATEIFNX' reading the append only file appendonly.aof.1.incr.aof",
+        "Error reading the append only file appendonly.aof.1.incr.aof, error: unknown command 'JSON.SET', with args",
         "Can't load module from /opt/x.so: server aborting",
     ],
 )
@@ -87,7 +88,7 @@ def test_a_missing_module_is_not_damage(error):
     assert (failure.lacks_module, failure.damaged) == (True, False)
 
 
-@pytest.mark.parametrize("name", ["gate"])
+@pytest.mark.parametrize("name", ["gate", "backup"])
 def test_only_deployments_with_modules_get_their_lines_of_a_script(name):
     assert "module_lines" in script(name, modules=True)
     assert "modules" not in script(name)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -20,7 +20,6 @@ from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
 from redkeep.keys.datafiles.suspects import Suspect, add_suspect
 from redkeep.messages import tr
 from redkeep.model.commands import commands_in
-from redkeep.model.modules import ADMINISTERS, Module
 
 #: Maximum number of key hashes stored per database, at about 100 bytes each. Further keys are not counted.
 _MAX_KEYS = 10_000_000
@@ -50,20 +49,6 @@ _WRITE_COMMANDS -= {"cluster", "function", "migrate", "pfdebug"}
 SCRIPT_COMMANDS = frozenset({"eval", "evalsha", "script", "function", "fcall"})
 #: Commands that can be dropped without losing data.
 _HARMLESS_COMMANDS = frozenset({"publish", "spublish", "ping", "replconf"})
-
-
-def replayed_commands(modules: Iterable[Module]) -> frozenset[str]:
-    """Returns ``AofReader.module_commands`` for a server with these modules.
-
-    A module can replicate any of its commands. Redis 8 lists no internal ones, which Search names like _FT.CREATE.
-    """
-    names = {
-        name
-        for module in modules
-        for name, traits in module.commands.items()
-        if ADMINISTERS not in traits or name == "ft.internal_update"  # with it, Valkey replicates an index
-    }
-    return frozenset(names | {f"_{name}" for name in names if name.startswith("ft.")})
 
 
 class KeyCounter:
@@ -236,8 +221,6 @@ class AofReader:
     intact_bytes: int = 0
     #: the name of each write command, and of each command of a module -> the first key that it was used with
     first_keys: dict[str, bytes] = field(default_factory=dict)
-    #: the commands of modules that are copied too (``replayed_commands``)
-    module_commands: frozenset[str] = frozenset()
     _database: int = 0
     _copied_bytes: int = 0
 
@@ -269,7 +252,7 @@ class AofReader:
                         return
             if not state.problem:
                 break
-            resume_at, intact = _next_command(content, at, self.module_commands), False
+            resume_at, intact = _next_command(content, at), False
             self._drop_transaction()
             if resume_at is None:
                 if state.truncated:
@@ -327,10 +310,6 @@ class AofReader:
                 add_suspect(summary.suspects, self._database, words[1], words[2], is_string=name == "set")
         elif name in SCRIPT_COMMANDS:
             self._handle_script(name, words, offset, end)
-        elif _is_among(words, self.module_commands):
-            self.first_keys.setdefault(name, b"".join(words[1:2]))
-            self.keys.add_command(self._database, name, words)
-            self._keep_range(offset, end)
         elif name not in _HARMLESS_COMMANDS:
             self._leave_out(name)
             if "." in name and name in summary.left_out:  # modules name their commands like JSON.SET
@@ -413,12 +392,7 @@ def _databases_needed(name: str, words: list[bytes]) -> int:
     return max((int(word) + 1 for word in numbers if word.isdigit() and len(word) < 9), default=0)
 
 
-def _is_among(words: list[bytes], names: frozenset[str]) -> bool:
-    """Whether ``names`` has this command or subcommand."""
-    return any(text_of(b"|".join(word[:128] for word in words[:count])).lower() in names for count in (1, 2))
-
-
-def _next_command(content: Content, after: int, module_commands: frozenset[str]) -> int | None:
+def _next_command(content: Content, after: int) -> int | None:
     """Returns the offset of the next complete, known command after the damage."""
     at, limit = after, after + _MAX_SEARCH_BYTES
     while at < min(content.size, limit):
@@ -427,7 +401,7 @@ def _next_command(content: Content, after: int, module_commands: frozenset[str])
             at, limit = at + CHUNK - 1, limit + CHUNK
             continue
         for match in _COMMAND_START.finditer(piece):
-            if _is_command(content, begin := at + match.start(1), module_commands):
+            if _is_command(content, begin := at + match.start(1)):
                 return begin
         if len(piece) < CHUNK:
             return None
@@ -435,14 +409,12 @@ def _next_command(content: Content, after: int, module_commands: frozenset[str])
     return None
 
 
-def _is_command(content: Content, begin: int, module_commands: frozenset[str]) -> bool:
+def _is_command(content: Content, begin: int) -> bool:
     """Whether a known command starts at this offset, and is followed by another command, a hole or the end of the file."""
     first = next(commands(content, begin, ParseState()), None)
     if first is None:
         return False
     _, end, words = first
     name = text_of(words[0][:32]).lower()
-    known = (
-        name in _WRITE_COMMANDS or name in ("select", "multi", "exec") or _is_among(words, module_commands)
-    )
+    known = name in _WRITE_COMMANDS or name in ("select", "multi", "exec")
     return known and (end == content.size or content.read(end, 1) in (b"*", b"#", b"\0"))

@@ -17,7 +17,6 @@ from redkeep.errors import WireError
 from redkeep.keys.comparing import CompareResult, Difference, common_features, compare, differences
 from redkeep.keys.copying import copy_keys
 from redkeep.keys.digests import same_expiry
-from redkeep.keys.fitting import is_module_type
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import KeyInfo, key_infos
@@ -112,7 +111,7 @@ async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> Comp
 async def _recheck(source: Primaries, target: Primaries, keys: list[bytes], emit: Emit) -> dict[bytes, str]:
     """Returns the keys that differ in every one of several comparisons."""
     infos = await key_infos(source.nodes[0], keys)
-    large = {info.key: info for info in infos if info and info.large and not is_module_type(info.kind)}
+    large = {info.key: info for info in infos if info and info.large and not info.of_module}
     reasons = await _recheck_small(source, target, [key for key in keys if key not in large])
     for key, info in large.items():
         name = repr(key[:80].decode(errors="replace"))
@@ -221,7 +220,7 @@ async def _replicated_module_keys(
     Only the module can read such a value, and the dumps of equal values can differ. A replica with the same modules
     (``checks/modules.py``) has run the same commands.
     """
-    replica, own = target.nodes[0], [info for info in infos if info and is_module_type(info.kind)]
+    replica, own = target.nodes[0], [info for info in infos if info and info.of_module]
     if not own or target.cluster or replica.info.get("role") != "slave":
         return set()
     exact = node.exact_expiry and replica.exact_expiry

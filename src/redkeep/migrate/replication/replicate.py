@@ -12,9 +12,7 @@ from redkeep.keys.comparing import CompareResult
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
-from redkeep.migrate.checks.modules import (
-    require_modules,
-)
+from redkeep.migrate.checks.modules import require_modules
 from redkeep.migrate.checks.requirements import check_empty
 from redkeep.migrate.control import REFUSE_WRITES, config_set, is_primary, replication_info
 from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result

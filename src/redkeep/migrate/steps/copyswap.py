@@ -10,9 +10,7 @@ from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
 from redkeep.migrate.checks.lateusers import late_user_changes
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
-from redkeep.migrate.checks.modules import (
-    require_only_keys,
-)
+from redkeep.migrate.checks.modules import require_only_keys
 from redkeep.migrate.checks.requirements import check_databases, check_no_open_slots, check_still_primary
 from redkeep.migrate.copy.bycopy import pause_seconds, save_copy
 from redkeep.migrate.copy.failovers import wait_for_new_replicas

@@ -9,9 +9,7 @@ from redkeep.migrate.checks.behaviour import behaviour_warnings, changed_setting
 from redkeep.migrate.checks.compatibility import application_warnings
 from redkeep.migrate.checks.firstlook import first_counts
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
-from redkeep.migrate.checks.modules import (
-    require_only_keys,
-)
+from redkeep.migrate.checks.modules import require_only_keys
 from redkeep.migrate.checks.requirements import (
     check_address,
     check_before_start,

@@ -17,9 +17,7 @@ from redkeep.messages.recognition import recognized
 from redkeep.migrate.checks.lateusers import late_user_changes
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
 from redkeep.migrate.checks.marks import take_mark
-from redkeep.migrate.checks.modules import (
-    require_modules,
-)
+from redkeep.migrate.checks.modules import require_modules
 from redkeep.migrate.checks.requirements import check_databases, check_room
 from redkeep.migrate.control import (
     config_set,
