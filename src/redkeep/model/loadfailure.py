@@ -29,7 +29,7 @@ _NOT_DAMAGED = re.compile(
 )
 #: ``lacked_module`` in hostscripts/gate/modules.sh has the same errors. Modules name their commands like JSON.SET.
 MODULE_DATA = (
-    r"The RDB file contains (?:AUX )?module data|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
+    r"The RDB file contains (?:AUX )?module data I can't load|Unknown command '\w{2,}\.[\w.]+' reading the append only file"
     r"|Error reading the append only file \S+, error: unknown command '\w{2,}\.[\w.]+'"
 )
 _LACKS_MODULE = re.compile(

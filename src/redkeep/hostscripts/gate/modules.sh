@@ -26,7 +26,7 @@ write_modules() {
 # lacked_module SIZE: true if the last SIZE bytes of the log show that a module was missing. The files are then intact.
 # model/loadfailure.py has the same errors.
 lacked_module() {
-    tail -c "$1" server.log | grep -qaE "The RDB file contains (AUX )?module data|Unknown command '[[:alnum:]_]{2,}\.[[:alnum:]_.]+'"
+    tail -c "$1" server.log | grep -qaE "The RDB file contains (AUX )?module data I can't load|Unknown command '[[:alnum:]_]{2,}\.[[:alnum:]_.]+'"
 }
 
 # drop_module_data: a replica that has run a module of its own cannot load its files without it, and copies its primary.
