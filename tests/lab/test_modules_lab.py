@@ -93,7 +93,7 @@ def test_plan_refuses_wrong_files_and_chooses_a_server_that_loads_right_ones(fre
     site = Site.at(lab := fresh_lab(HOSTS[:2]), tmp_path)
     path = "/usr/lib/valkey/modules/libjson.so"
     site.write(COMMON + "mode: standalone\nreplicas: 1\nmodules: [json]")
-    site.run("plan").error(4, "json is missing on a11, a12", "Redis's own package", "percona-valkey-json")
+    site.run("plan").error(4, "json is missing on a11, a12", "Redis's own repository", "percona-valkey-json")
     install(lab, path, built(engine="Valkey"), ["a11"])
     install(lab, path, built(engine="Valkey", version=2), ["a12"])
     site.run("plan").error(4, "note 1 (a11); note 2 (a12)")
@@ -239,3 +239,16 @@ def test_update_replaces_the_modules_of_a_package_or_puts_them_back(fresh_lab, t
     update(site)
     assert (send(site, "NOTE.GET a"), problems(site)) == ("1", [])
     assert (lab.root_of("a11") / JSON[1:]).read_bytes() == built(version=2)
+
+
+@pytest.mark.hosts
+def test_one_pasted_command_mends_the_rights_of_all_files(fresh_lab, tmp_path):
+    site = Site.at(lab := fresh_lab(["a11"]), tmp_path)
+    for path in (JSON, SEARCH, "/home/ops/x.so"):
+        install(lab, path)
+    lab.exec("a11", f"chown -R ops /usr/lib/redis && chmod 640 {JSON} {SEARCH}")
+    site.write(PACKAGE + "mode: standalone\nmodules: [/home/ops/x.so]")
+    site.run("plan").error(4, "cannot use a module in /home")
+    site.write(PACKAGE + "mode: standalone\nmodules: [json, search]")
+    lab.exec("a11", site.run("plan", "--json").error(4, "can write")[2].partition(": ")[2])
+    site.run("plan").ok()

@@ -176,8 +176,8 @@ def _obstacle(checkup: Checkup, init: Run) -> str:
                 node=node.name,
                 reasons=reasons,
             )
-            + with_modules(m for n, v in checkup.servers for m in n.details.module_files or v.modules)
             + migrate_instead(source, mode_of(checkup))
+            + with_modules(m for n, v in checkup.servers for m in n.details.module_files or v.modules)
         )
     return ""
 

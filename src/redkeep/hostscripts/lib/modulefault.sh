@@ -22,10 +22,10 @@ module_fault() (
     else
         hidden='' unreadable=$(find "$real" ! -readable -o ! -executable)
     fi
-    if [ "$writable" ]; then
-        echo "writable $writable"
-    elif [ "$hidden" ]; then
+    if [ "$hidden" ]; then # first, because the other advice would take a home folder from its user
         echo "hidden $hidden"
+    elif [ "$writable" ]; then
+        echo "writable $writable"
     elif [ "$unreadable" ]; then
         echo "unreadable $unreadable"
     fi

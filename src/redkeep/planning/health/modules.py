@@ -13,7 +13,7 @@ from redkeep.model.finding import by_key, listed
 from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
-from redkeep.planning.modules.files import file_problem
+from redkeep.planning.modules.files import file_problems
 from redkeep.planning.modules.running import foreign_modules, lacking_modules, module_reason
 from redkeep.planning.upgrade import replaced_files
 
@@ -94,20 +94,13 @@ def _version_conditions(desired: Desired, observed: Observed) -> Iterator[Condit
 
 
 def file_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
-    for module in desired.modules:
-        files = (
-            (facts.next_start.module_files.get(module.paths.get(host, "")), host)
-            for host, facts in observed.facts.items()
-        )
-        for (path, fault), hosts in by_key(
-            ((f.path, f.fault), host) for f, host in files if f and f.fault
-        ).items():
-            fact, advice = file_problem(module.entry, path, fault, hosts, desired.servers[0].engine.flavor)
-            stopped = frozenset(
-                n.name for n in desired.servers if n.host in hosts and n.name not in observed.views
-            )
-            stops = frozenset() if fault.kind == "writable" else stopped
-            name = tr("every host has the files of the modules")
-            yield Condition(
-                "deployment", name, "no", "module-file", fact, (advice,), by_hand=True, stops=stops
-            )
+    files = (
+        (host, module.entry, file)
+        for host, facts in observed.facts.items()
+        for module in desired.modules
+        if (file := facts.next_start.module_files.get(module.paths.get(host, "")))
+    )
+    for fact, advice, hosts in file_problems(files, desired.servers[0].engine.flavor):
+        stops = frozenset(n.name for n in desired.servers if n.host in hosts and n.name not in observed.views)
+        name = tr("every host has the files of the modules")
+        yield Condition("deployment", name, "no", "module-file", fact, (advice,), by_hand=True, stops=stops)

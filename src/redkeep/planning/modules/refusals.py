@@ -12,7 +12,7 @@ from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed
 from redkeep.model.modules import title_of
 from redkeep.planning.derive import State
-from redkeep.planning.modules.files import file_problem
+from redkeep.planning.modules.files import file_problems
 from redkeep.planning.modules.running import foreign_modules
 
 _KEY = ("modules",)
@@ -51,13 +51,13 @@ def _unsupported(state: State) -> Iterator[Problem]:
 def _wrong_files(state: State) -> Iterator[Problem]:
     spec, trials = state.desired.spec, state.observation.module_trials
     is_chosen = state.observed.views or spec.engine.model_fields_set
-    for index, module in enumerate(spec.modules):
-        files = ((trial.files[index], host) for host, trial in trials.items())
-        for (path, fault), hosts in by_key(((f.path, f.fault), host) for f, host in files if f.fault).items():
-            fact, advice = file_problem(
-                module.entry(), path, fault, hosts, state.expected_engine.flavor if is_chosen else None
-            )
-            yield Problem((*_KEY, index), fact, advice.text)
+    files = (
+        (host, m.entry(), file)
+        for host, trial in trials.items()
+        for m, file in zip(spec.modules, trial.files, strict=True)
+    )
+    for problem in file_problems(files, state.expected_engine.flavor if is_chosen else None):
+        yield Problem(_KEY, problem.fact, problem.advice.text)
 
 
 def _unloadable(state: State) -> Iterator[Problem]:
@@ -72,7 +72,12 @@ def _unloadable(state: State) -> Iterator[Problem]:
             reason=failure,
         )
         yield Problem(
-            _KEY, what, tr("check `args`, and install files that were built for this server and this system")
+            _KEY,
+            what,
+            tr(
+                "install files that were built for this server and this system, and the libraries that they "
+                "need. Check any `args` too"
+            ),
         )
 
 
@@ -121,7 +126,12 @@ def _removed(state: State) -> Iterator[Problem]:
         )
         entries = ", ".join(module.entry for module in removed)
         yield Problem(
-            _KEY, what, tr("keep {entries} under `modules`, and keep its file on the hosts", entries=entries)
+            _KEY,
+            what,
+            tr(
+                "keep {entries} under `modules`. To do without it, create another deployment, and migrate the keys into it",
+                entries=entries,
+            ),
         )
     for node, view in desired.answering_servers(state.observed):
         if view.role == "primary" and (names := foreign_modules(desired, view)):

@@ -107,10 +107,11 @@ def or_migrate(step: str, source: str, mode: str) -> str:
 
 
 def with_modules(loaded: Iterable[LoadedModule]) -> str:
-    """Returns a clause that comes before the advice to migrate. Empty for servers without modules."""
+    """Returns a sentence that follows the advice to migrate. Empty for servers without modules."""
     if modules := {module.name: module for module in loaded}:
         return tr(
-            "with the line `{line}` in the new deployment file, ",
+            ". Before apply, install the modules on the new hosts (docs/modules.md), and add `{line}` to the "
+            "new file. Indexes are then carried too",
             line=modules_line(modules.values()),
         )
     return ""
@@ -152,6 +153,6 @@ def cannot_take_over(
     return RefusedError(
         tr("Redkeep cannot take over {name}: {why}; nothing was changed", name=name, why=why),
         where=name,
-        next=with_modules(m for each in views.values() for m in each.modules)
-        + or_migrate(step, source, spec.mode),
+        next=or_migrate(step, source, spec.mode)
+        + with_modules(m for each in views.values() for m in each.modules),
     )
