@@ -38,6 +38,16 @@ async def module_commands(client: Client, modules: Sequence[str]) -> tuple[dict[
     return tuple(dict(_commands(entries)) for entries in answers)
 
 
+async def writes_among(client: Client, names: Sequence[str]) -> list[str]:
+    """Returns the commands that write. Returns all if the server does not tell."""
+    (entries,) = await client.pipeline([("COMMAND", "INFO", *names)]) if names else [[]]
+    if not isinstance(entries, list):
+        return list(names)
+    return [
+        name for name, entry in zip(names, entries, strict=True) if entry and "write" in map(text, entry[2])
+    ]
+
+
 def _commands(entries: Sequence[Any]) -> Iterator[tuple[str, str]]:
     """A command with subcommands is described by those, unless it manages the server."""
     for entry in filter(None, entries):
