@@ -130,7 +130,7 @@ def test_changes_by_hand_are_named_and_repaired(fresh_lab, tmp_path):
     assert "json is missing on a12" in first_problem(site, "module-file")
     assert site.run("restart", "--yes").status == 4
     restart_with(site, "a12", "true")
-    assert "json is missing on a12" in first_problem(site, "module-file")
+    assert "json is missing on a12" in first_problem(site, "module-missing")
 
     install(lab, JSON, built(version=2))
     assert "redkeep update" in first_problem(site, "module-versions")
@@ -148,7 +148,7 @@ def test_a_replica_that_dropped_writes_gets_them_with_the_module(fresh_lab, tmp_
     restart_with(site, "a11", f"echo loadmodule {SEARCH} >>data/node.conf")
     until(lambda: eventually(lambda: send(site, "WAIT 1 100")), seconds=60)
     send(site, "FT.SUGADD words hello 1")
-    assert "missing in a12:6379" in first_problem(site, "module-missing")
+    assert "missing in a12:6379" in first_problem(site, "modules-differ")
     site.run("switchover", "--yes").error(4, "lacks the module ft")
     site.write(PAIR + "modules: [json]")
     site.run("plan").error(4, f"add {SEARCH} to `modules`")

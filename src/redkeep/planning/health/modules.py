@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import Advice, Condition, to_repair
+from redkeep.model.health import Advice, Condition, Kind, to_repair
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.modules.files import file_problems
@@ -31,13 +31,14 @@ def module_conditions(desired: Desired, observed: Observed, *, is_changing: bool
     for module in desired.modules:
         if (nodes := lacking.get(module.entry)) and module.usable:
             yield _dropped_writes(module.title, nodes, to_repair())
-        elif nodes and not is_changing:
+        elif module.name and not (module.usable or is_changing):
+            nodes = nodes or [node.name for node in desired.all_servers if node.name not in observed.views]
             fact = tr(
                 "applications cannot use the module {module} until {nodes} has restarted with it",
                 module=module.title,
                 nodes=listed(nodes),
             )
-            yield Condition("deployment", _SAME, "no", "module-missing", fact, (Advice("", Run("apply")),))
+            yield Condition("deployment", _SAME, "no", "modules-differ", fact, (Advice("", Run("apply")),))
     known = {module.name for module in desired.modules}
     for name in sorted({name for _, view in servers for name in view.module_names} - known):
         having = {node.name: view for node, view in servers if name in view.module_names}
@@ -66,7 +67,7 @@ def _dropped_writes(module: str, nodes: list[str], advice: Advice) -> Condition:
         nodes=listed(nodes),
     )
     return Condition(
-        "failover", _SAME, "no", "module-missing", fact, (advice,), by_hand=advice != to_repair()
+        "failover", _SAME, "no", "modules-differ", fact, (advice,), by_hand=advice != to_repair()
     )
 
 
@@ -103,4 +104,5 @@ def file_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
     for fact, advice, hosts in file_problems(files, desired.servers[0].engine.flavor):
         stops = frozenset(n.name for n in desired.servers if n.host in hosts and n.name not in observed.views)
         name = tr("every host has the files of the modules")
-        yield Condition("deployment", name, "no", "module-file", fact, (advice,), by_hand=True, stops=stops)
+        kind: Kind = "module-missing" if stops else "module-file"
+        yield Condition("deployment", name, "no", kind, fact, (advice,), by_hand=True, stops=stops)
