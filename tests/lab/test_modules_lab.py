@@ -140,6 +140,9 @@ def test_changes_by_hand_are_named_and_repaired(fresh_lab, tmp_path):
     assert "signs-of-intrusion" not in site.run("check", "--json").stdout
     install(lab, JSON)
     site.run("plan").error(4, "the running version 2")
+    install(lab, JSON, built("more"))
+    site.run("restart", "--yes", "--json").error(4, "replaced by another module")
+    assert "more" not in lab.exec("a11", f"cat {NODE}/../identity").stdout
 
 
 def test_a_replica_that_dropped_writes_gets_them_with_the_module(fresh_lab, tmp_path):

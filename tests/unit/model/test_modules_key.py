@@ -4,6 +4,7 @@ import pytest
 
 from redkeep.errors import SpecError
 from redkeep.hostscripts import script
+from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.keyvalues import key_values, spec_of
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.loadfailure import load_failure
@@ -45,6 +46,7 @@ def test_spellings_and_their_record(text, entries):
         (f"modules: [{{path: /x.so, args: [{'a' * 900}]}}]", "at most 900 bytes"),
         (f"modules: {[f'/{n}.so' for n in range(17)]}", "at most 16"),
         ("modules: [search]\naccounts: {cart: {keys: ['cart:*']}}", "cart could read"),
+        ("modules: [json]\nsettings: {aof-use-rdb-preamble: no}", "modules need aof-use-rdb-preamble"),
         ("settings: {loadmodule: /opt/x.so}", "use the key modules"),
     ],
     ids=lambda value: value[:30],
@@ -92,3 +94,7 @@ def test_a_missing_module_is_not_damage(error):
 def test_only_deployments_with_modules_get_their_lines_of_a_script(name):
     assert "module_lines" in script(name, modules=True)
     assert "modules" not in script(name)
+
+
+def test_no_advice_puts_a_modules_command_under_allow():
+    assert "under `settings`" in alternative_to("FT.CONFIG|SET")

@@ -136,6 +136,12 @@ def _harmless_commands() -> frozenset[str]:
 
 def alternative_to(word: str) -> str:
     """Returns what to do instead of allowing a command or category. Empty if the key ``allow`` accepts it."""
+    if "." in word:  # modules name their commands like FT.CONFIG
+        return tr(
+            "`allow` takes no command of a module. Write a module's settings under `settings`, and send other "
+            "commands with {cli}",
+            cli=Run("cli"),
+        )
     if commands_in(word) <= _harmless_commands():
         return ""
     if word.startswith("config"):

@@ -337,6 +337,13 @@ def _module_problems(spec: Spec) -> Iterator[Problem]:
         what = tr("a deployment can have at most {limit} modules", limit=MAX_MODULES)
         yield Problem(("modules",), what, tr("correct or remove it in the deployment file"))
         return
+    if paths and spec.settings.get("aof-use-rdb-preamble", "").lower() == "no":
+        what = tr(
+            "modules need aof-use-rdb-preamble: without it, a rewrite of the append-only file loses their data, or crashes"
+        )
+        yield Problem(
+            ("settings", "aof-use-rdb-preamble"), what, tr("correct or remove it in the deployment file")
+        )
     for index, path in enumerate(paths):
         if path in paths[:index]:
             yield Problem(

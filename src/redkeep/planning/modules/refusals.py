@@ -118,6 +118,16 @@ def _differing(state: State) -> Iterator[Problem]:
 
 def _removed(state: State) -> Iterator[Problem]:
     desired = state.desired
+    names = {module.entry: module.name for module in desired.modules[: len(desired.spec.modules)]}
+    for old in desired.modules[len(desired.spec.modules) :]:
+        if old.entry in names:
+            what = tr(
+                "the file of {module} was replaced by another module: {new}, and not {old}",
+                module=old.title,
+                new=names[old.entry],
+                old=old.name,
+            )
+            yield Problem(_KEY, what, tr("install the running version, or a newer one, on all hosts"))
     if removed := desired.modules[len(desired.spec.modules) :]:
         what = tr(
             "the module {modules} cannot be removed: a server without it does not load files with its data, "
@@ -134,13 +144,13 @@ def _removed(state: State) -> Iterator[Problem]:
             ),
         )
     for node, view in desired.answering_servers(state.observed):
-        if view.role == "primary" and (names := foreign_modules(desired, view)):
+        if view.role == "primary" and (foreign := foreign_modules(desired, view)):
             what = tr(
                 "{node} has the module {modules}, and might not load its data without it",
                 node=node.name,
-                modules=listed(names),
+                modules=listed(foreign),
             )
-            entries = ", ".join(" ".join([m.path, *m.args]) for m in view.modules if m.name in names)
+            entries = ", ".join(" ".join([m.path, *m.args]) for m in view.modules if m.name in foreign)
             yield Problem(_KEY, what, tr("add {entries} to `modules`", entries=entries))
 
 

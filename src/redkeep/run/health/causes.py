@@ -23,15 +23,7 @@ class Row(NamedTuple):
 
 _WHY_DOWN: tuple[Kind, ...] = (
     *("host-removed", "address-changed", "host-empty", "port-taken", "address-wrong", "network-cut"),
-    *(
-        "module-file",
-        "module-missing",
-        "load-failed",
-        "data-missing",
-        "cannot-start",
-        "disk-full",
-        "certificate-expired",
-    ),
+    *("module-missing", "load-failed", "data-missing", "cannot-start", "disk-full", "certificate-expired"),
 )
 _DOWN: tuple[Kind, ...] = (*_WHY_DOWN, "save-failed", "host-down", "node-down", "full-sync")
 #: Without a failed node, a change by hand is the likeliest cause of wrong roles, links and votes.

@@ -16,6 +16,7 @@ from redkeep.model.transfer import RateMeter
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
 from redkeep.planning.health.replicas import full_syncs
+from redkeep.planning.modules.refusals import module_refusals
 from redkeep.planning.nextstart import repair_lacks_room, room_request
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
@@ -278,7 +279,10 @@ async def _converge(
         if servers_run and await wait_for_take_back(context):
             return await observe("replicate")
         require_proxies_for(deployment, state, plan)
-        if plan and (last_stage == "engine" or plan.stages[0].name in _EDITING_STAGES):
+        # The hosts record the modules before any file of a server changes.
+        if plan and (
+            last_stage == "engine" or plan.stages[0].name in _EDITING_STAGES or module_refusals(state)
+        ):
             # The engine might have been installed only now, and applications go on using the servers.
             try:
                 await require_harmless(deployment, state)
