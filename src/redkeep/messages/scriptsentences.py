@@ -32,6 +32,13 @@ tr("the engine's checker does not accept {name}: {reason}")
 tr("{name} could not be read: {reason}")
 tr("a temporary server does not load {name}: {reason}")
 tr("the server stopped early")
+tr(
+    "{name}: only a server can verify the data of modules, and {host} has no free memory for a second copy of the keys"
+)
+tr("{name}: it needs the module {module}, which a temporary server on {host} cannot load")
+tr("the temporary server with its modules has ended: {reason}")
+tr("{node} does not report its modules")
+tr("{node} restarted during the snapshot")
 tr("error from the backup store: {reason}")
 tr("in backup.to, use the endpoint oss-REGION-internal.aliyuncs.com")
 tr("the data disk of {node} is not mounted at {path}")

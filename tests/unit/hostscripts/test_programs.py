@@ -14,7 +14,7 @@ NOT_NEEDED = {
     "the script works without them": "dmesg getconf hostname ionice ip ldd renice strip systemd-tmpfiles userdel",
     "drill, bench and rescue look for them": "findmnt iperf3 sockperf unshare",
     "every login needs it": "sh",
-    "they are words of a text that looks like a command": "answered d",
+    "they are words of a text that looks like a command": "answered d end repeat",
 }
 _NOT_CODE = re.compile(
     r"""(?<![^\s])#.*|<<-?'?(\w+)'?.*?\n(?s:.*?)\n\1$|\$?\(\(.*?\)\)|'[^']*'|"(?:[^"\\$]|\\.|\$(?!\())*"|\\\n""",

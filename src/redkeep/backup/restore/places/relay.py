@@ -12,15 +12,10 @@ import shlex
 from redkeep.backup.backups import Backup, ShardSnapshot
 from redkeep.backup.reading import Script
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.run.jobs.records import HostUnfit
 from redkeep.run.progress import ProgressMeter
-
-#: Reads pieces, each after a line with its length, up to the length 0.
-_RECEIVE = """umask 077 && mkdir -p "${1%/*}" || exit
-while read -r size && [ "$size" != 0 ]; do
-    dd iflag=fullblock bs="$size" count=1 status=none || exit
-done >"$1" && echo stored"""
 
 
 async def relay(
@@ -38,9 +33,7 @@ async def relay(
         async with contextlib.AsyncExitStack() as stack:
             sender = await script.host.start(f"exec {shlex.join([*script.command, *words])}")
             stack.push_async_callback(sender.close)
-            receiver = await host.start(
-                shlex.join(["sh", "-c", _RECEIVE, "sh", f"{folder}/{snapshot.name}.{words[0]}"])
-            )
+            receiver = await host.start(invocation("files/receive", f"{folder}/{snapshot.name}.{words[0]}"))
             stack.push_async_callback(receiver.close)
             reader, writer = receiver.streams
             with contextlib.suppress(ConnectionError):
