@@ -34,6 +34,8 @@ _PLACED: dict[str, list[Any]] = {
     "backup.to": ["$STORE/backups", "$DISK/backups"],
     "backup.environment": [["SWEEP_STORE"]],
     "engine.path": ["$DISK/missing-server"],
+    "modules.0.path": ["$DISK/missing.so"],
+    "modules.0.args": [["LIMIT", 10]],
     "accounts.orders.password_sha256": [["0" * 64]],
     "hosts.0.ssh": ["ops@198.51.100.11"],
     "hosts.0.private": ["10.77.0.99"],
