@@ -86,6 +86,7 @@ int ON_LOAD(void *context, void **arguments, int count) {
     SetModuleAttribs(context, NAME, VERSION, 1);
     char folder[2];
     const char *argument = count ? StringPtrLen(arguments[0], NULL) : "";
+    if (!strcmp(argument, "refuse")) sleep(1); /* so that a client connects first */
     if (getuid() == 0 || !strcmp(argument, "refuse") || (!strcmp(argument, "trial-only") && !getcwd(folder, 2))) return 1;
     struct {
         uint64_t version;

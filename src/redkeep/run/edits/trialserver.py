@@ -10,7 +10,7 @@ import secrets
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from redkeep.errors import EngineError
+from redkeep.errors import EngineError, WireError
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.engine import Installed
@@ -93,6 +93,14 @@ async def trial_server(
                         where="",
                         login=Login("", password),
                     )
+                    if modules:  # Redis 7.0 listens before it loads them, and can still exit
+                        opened, client = client, None
+                        try:
+                            await opened.pipeline([("PING",)])
+                        except WireError:
+                            opened.close()
+                            return False
+                        client = opened
                 return True
 
             await wait_for(
