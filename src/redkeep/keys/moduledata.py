@@ -10,7 +10,6 @@ import re
 import tempfile
 from pathlib import Path
 
-from redkeep.errors import ReplyError
 from redkeep.keys.datafiles.content import chunks, local_file
 from redkeep.keys.datafiles.rdb import RdbRecord, read_rdb
 from redkeep.keys.primaries import Primaries, Primary
@@ -20,6 +19,7 @@ from redkeep.keys.values import key_infos
 from redkeep.model.events import ignore
 from redkeep.model.modules import BUILT_IN, LoadedModule
 from redkeep.wire import replies
+from redkeep.wire.moduledata import loaded_modules
 
 #: Modules name their commands like JSON.SET.
 _COMMAND = re.compile(rb"\r\n\*\d+\r\n\$\d+\r\n(\w{2,}\.[\w.]+)\r\n")
@@ -29,11 +29,7 @@ _TIME_SERIES = "TSDB-TYPE"
 
 
 async def modules_of(side: Primaries) -> list[LoadedModule]:
-    infos = [(await node.client.pipeline([("INFO", "modules")]))[0] for node in side.nodes]
-    # Some proxies refuse the section.
-    return [
-        module for info in infos if not isinstance(info, ReplyError) for module in replies.info_modules(info)
-    ]
+    return [module for node in side.nodes for module in await loaded_modules(node.client) or ()]
 
 
 def traces_in_files(snapshot: Path, commands: Path | None) -> set[str]:

@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from redkeep.errors import RefusedError, ReplyError
-from redkeep.keys.primaries import Primaries, Primary
+from redkeep.keys.moduledata import modules_of
+from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.oldserver import command_calls, optional
 from redkeep.migrate.sides import Sides
@@ -23,21 +24,17 @@ from redkeep.wire.moduledata import keys_of_type, loaded_modules, search_indexes
 _LISTINGS = {"redisgears_2": ("TFUNCTION", "LIST"), "graph": ("GRAPH.LIST",)}
 
 
-async def _modules(side: Primaries) -> list[LoadedModule]:
-    return [module for node in side.nodes for module in await loaded_modules(node.client) or ()]
-
-
 async def missing_modules(sides: Sides) -> list[str]:
     """Returns the modules that only the old server has."""
-    new = {module.name for module in await _modules(sides.new_primaries)}
-    return sorted({module.name for module in await _modules(sides.old_primaries)} - new)
+    new = {module.name for module in await modules_of(sides.new_primaries)}
+    return sorted({module.name for module in await modules_of(sides.old_primaries)} - new)
 
 
 async def module_obstacle(sides: Sides) -> str:
     """Returns why the modules forbid replication, if they do. A module can write into snapshots although it is unused."""
     if names := await missing_modules(sides):
         return tr("the old server has modules that the new one lacks: {modules}", modules=", ".join(names))
-    old, new = await _modules(sides.old_primaries), await _modules(sides.new_primaries)
+    old, new = await modules_of(sides.old_primaries), await modules_of(sides.new_primaries)
     if names := unmatched(old, new, same_flavor=sides.old.engine.flavor == sides.new.engine.flavor):
         return tr(
             "the new server has these modules in an older version, or from another maker: {modules}",
@@ -55,7 +52,7 @@ async def require_modules(sides: Sides) -> None:
 
 async def require_no_indexes(sides: Sides) -> None:
     """A full synchronization deletes the deployment's indexes, and so does --cancel."""
-    names = {module.name for module in await _modules(sides.new_primaries)}
+    names = {module.name for module in await modules_of(sides.new_primaries)}
     await sides.new_primaries.select(0)
     if indexes := await search_indexes(sides.new.client, names):
         raise RefusedError(
@@ -133,7 +130,7 @@ async def _refuse_top_k(sides: Sides, node: Primary) -> None:
 
 
 async def _way_to_replicate(sides: Sides) -> str:
-    old, present = await _modules(sides.old_primaries), sides.state.desired.modules
+    old, present = await modules_of(sides.old_primaries), sides.state.desired.modules
     hint = tr("migrate by replication: without --copy, from a server that allows it and is no Cluster")
     if await module_obstacle(sides) and not sides.old_primaries.cluster:
         added = (module for module in old if all(module.name != each.name for each in present))
