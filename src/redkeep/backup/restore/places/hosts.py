@@ -19,7 +19,7 @@ from redkeep.backup.hosts import script_on, server_hosts
 from redkeep.backup.restore.fill.shape import loading_primaries, obstacle_to_files
 from redkeep.backup.restore.places.guest import guest_login, remove_guest
 from redkeep.backup.restore.places.job import work
-from redkeep.backup.restore.places.relay import relay
+from redkeep.backup.restore.places.relay import Relay
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.errors import CommandFailed, EngineError, HostError, HostUnreachable
 from redkeep.install import bundled, runtime
@@ -36,7 +36,6 @@ from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import GUEST
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB, HostUnfit, JobDied
-from redkeep.run.progress import ProgressMeter
 from redkeep.run.session import Session
 from redkeep.run.waiting import wait_or_fail
 from redkeep.tasks import raise_first_error
@@ -125,9 +124,7 @@ async def start_on_hosts(
         raise HostUnfit(error.what) from None
     run, shard_bytes = os.urandom(8).hex(), sum(memory.values()) // len(target.nodes)
     programs = dict(zip(shares, binaries, strict=True))
-    relayed = {
-        name: _relay_folder(deployment, name) for name in shares if loader.deployment is not origin.deployment
-    }
+    relay = Relay(deployment, {} if loader.deployment is origin.deployment else shares)
     obstacle = obstacle_to_files(deployment, into.state, target, plan) if has_modules else ""
 
     def request(me: str, guest: list[str]) -> dict[str, Any]:
@@ -159,7 +156,7 @@ async def start_on_hosts(
             "has_modules": has_modules,
             "modules_file": _modules_file(into.state, name, programs[name]) if same and share else "",
             "obstacle": obstacle,
-            "relayed": relayed.get(name, ""),
+            "relayed": relay.folders.get(name, ""),
             "memory": {snapshot.name: size for snapshot, size in memory.items()},
             "disk": files + growth + _SPARE_DISK,
             "data_root": f"{data_dir}/{layout.name}" if data_dir and share else "",
@@ -194,7 +191,7 @@ async def start_on_hosts(
         await _wait_for_start(job, me)
 
     try:
-        await _relay_all(origin, deployment, plan.backup, shares, relayed, emit)
+        await relay.send(origin.deployment, origin.state, plan.backup, emit)
         async with contextlib.AsyncExitStack() as stack:
             guest = [] if same else await stack.enter_async_context(guest_login(target))
             starts = (start(other, guest) for other in others)
@@ -202,7 +199,7 @@ async def start_on_hosts(
         await start(leader, [])
     except BaseException:
         await asyncio.gather(*(job.stop() for job in started), return_exceptions=True)
-        await _remove_relayed(deployment, relayed)
+        await relay.remove()
         if not same:
             await remove_guest(target)
         raise
@@ -215,43 +212,6 @@ def _modules_file(state: State, host: str, program: str) -> str:
     if not (state.desired.modules and own and own.server == program):
         return ""
     return next(node.paths.modules for node in state.desired.all_servers if node.host == host)
-
-
-def _relay_folder(deployment: Session, host: str) -> str:
-    data_dir, layout = deployment.spec.data_dir_of(host), deployment.layout
-    return f"{data_dir}/{layout.name}/relayed" if data_dir else f"{layout.base}/relayed"
-
-
-async def _relay_all(
-    origin: Side,
-    deployment: Session,
-    backup: Backup,
-    shares: Mapping[str, Sequence[ShardSnapshot]],
-    folders: Mapping[str, str],
-    emit: Emit,
-) -> None:
-    if not folders:
-        return
-    emit(
-        Note(
-            tr(
-                "the files of a backup with modules pass through this computer on their way to the other hosts"
-            )
-        )
-    )
-    progress = ProgressMeter(tr("copying"), sum(s.bytes for share in shares.values() for s in share), emit)
-    async with deployment.locked("restore"):
-        await _remove_relayed(deployment, folders)  # left over from a killed restore
-        for name, folder in folders.items():
-            for snapshot in shares[name]:
-                script = script_on(origin.deployment, host_for(origin.state, snapshot))
-                await relay(script, backup, snapshot, deployment.fleet.hosts[name], folder, progress)
-    progress.end()
-
-
-async def _remove_relayed(deployment: Session, folders: Mapping[str, str]) -> None:
-    removals = (deployment.fleet.hosts[n].run(shlex.join(["rm", "-rf", each])) for n, each in folders.items())
-    await asyncio.gather(*removals, return_exceptions=True)
 
 
 async def _wait_for_start(job: Job, name: str) -> None:
