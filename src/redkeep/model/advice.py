@@ -101,8 +101,8 @@ def _words(command: str, arguments: Sequence[Word], file: Path | None, *, here: 
         word
         for option in ACCESS_OPTIONS.get(name, ())
         if same_servers and option in ACCESS_OPTIONS.get(subject.command, ()) and option not in arguments
-        # A file has the logins itself, and ``init`` without ``--from`` is about new servers.
-        if option != "--ssh" or ("--from" in arguments if name == "init" else has_address or not has_file)
+        # ``init`` without ``--from`` is about new servers, and a file has the SSH logins itself.
+        if ("--from" in arguments if name == "init" else option != "--ssh" or has_address or not has_file)
         for word in subject.options.get(option, ())
     ]
     file = file or subject.file

@@ -65,6 +65,7 @@ def typed(tmp_path, monkeypatch):
         ("check a:1 b:1 --user u --ssh u@a", "top --once", "top a:1 --once --user u --ssh u@a"),
         ("check redis://u:se@cret@a:1", "check --fix", "check redis://a:1 --fix --user u --password-file -"),
         ("init --from redis://a:1 --allow-clear-text", "check", "check --allow-clear-text"),
+        ("init --from redis://:secret@a:1 --allow-clear-text", "init --mode cluster", "init --mode cluster"),
         ("migrate redis://a:1 --user old -f n.yaml", "status", "status -f n.yaml"),
         (
             "migrate redis://a:1 --user old",
