@@ -129,8 +129,12 @@ def test_changes_by_hand_are_named_and_repaired(fresh_lab, tmp_path):
     lab.exec("a12", f"rm {JSON}")
     assert "json is missing on a12" in first_problem(site, "module-file")
     assert site.run("restart", "--yes").status == 4
+    site.run("rotate", "admin", "--yes").error(4, "json is missing")
+    assert "interrupted" not in site.run("status").text
     restart_with(site, "a12", "true")
     assert "json is missing on a12" in first_problem(site, "module-missing")
+    until(lambda: "failed to load" in lab.exec("a12", f"tail {NODE}/data/server.log").stdout, seconds=60)
+    assert site.run("status").text.count("docs/modules.md") == 1
 
     install(lab, JSON, built(version=2))
     assert "redkeep update" in first_problem(site, "module-versions")

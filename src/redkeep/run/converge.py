@@ -113,8 +113,7 @@ async def converge(
         elif stage.name == "move":  # a lower ``maxmemory: auto`` has waited for it
             moves |= ids
             runs = Counter({i: count for i, count in runs.items() if i in moves})
-        elif (
-            stage.name == "restart"
-        ):  # new modules become usable afterwards, which changes the same files again
+        elif stage.name == "restart":
+            # New modules become usable afterwards, which changes the same files again.
             runs = Counter({i: count for i, count in runs.items() if not i.startswith(_AGAIN_AFTER_RESTARTS)})
         current = await observe(stage.name)

@@ -38,9 +38,7 @@ _OWN_USERS = (acl.ADMIN, acl.REPLICATION, acl.SENTINEL, acl.GATE, acl.WATCH, acl
 async def require_harmless(deployment: Session, state: State) -> None:
     """Raises ``EngineError`` for what the engine refuses, and else ``RefusedError``. The error names all wrong lines."""
     desired, observed = state.desired, state.observed
-    _refuse(
-        deployment, RefusedError, module_refusals(state)
-    )  # first, because all other trials need the modules
+    require_right_modules(deployment, state)  # all other trials need them
     invalid, empty_bytes = [problem async for problem in _refused_accounts(deployment, state)], 0
     for node in desired.servers:
         # A trial server must not take the socket of a real one.
@@ -86,6 +84,11 @@ async def require_harmless(deployment: Session, state: State) -> None:
     clients = await application_clients(deployment, resized)
     harmful = (*limit_problems(desired, observed, clients, empty_bytes), *replay_problems(desired, observed))
     _refuse(deployment, EngineError if invalid else RefusedError, (*invalid, *harmful))
+
+
+def require_right_modules(deployment: Session, state: State) -> None:
+    """Raises ``RefusedError``. ``state`` must be observed with ``tries_settings``."""
+    _refuse(deployment, RefusedError, module_refusals(state))
 
 
 def _refuse(deployment: Session, error: type[RedkeepError], found: Iterable[Problem]) -> None:

@@ -13,6 +13,7 @@ from redkeep.model.health import Condition
 from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.health.modules import file_conditions
 from redkeep.planning.identity import stored_modules
 from redkeep.planning.recovery import intact_copy, load_remedy, loading_copy, promotions
 from redkeep.run.fleet import Fleet
@@ -48,7 +49,10 @@ async def load_failures(fleet: Fleet, desired: Desired, observed: Observed) -> d
 async def recovery_conditions(fleet: Fleet, desired: Desired, observed: Observed) -> list[Condition]:
     """Returns the failing conditions of health for outages that one command ends."""
     conditions = []
+    explained = {node for condition in file_conditions(desired, observed) for node in condition.stops}
     for name, failure in (await load_failures(fleet, desired, observed)).items():
+        if failure.lacks_module and name in explained:
+            continue
         remedy = load_remedy(desired, observed, desired.node(name), failure)
         conditions.append(
             Condition(

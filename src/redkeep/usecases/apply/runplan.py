@@ -24,7 +24,7 @@ from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
 from redkeep.planning.writewarnings import write_warnings
 from redkeep.run.converge import Round, StepResult, converge
-from redkeep.run.edits.checks import require_harmless
+from redkeep.run.edits.checks import require_harmless, require_right_modules
 from redkeep.run.edits.harm import Harm
 from redkeep.run.edits.takeback import TakeBack
 from redkeep.run.health.loadfailures import load_failures, require_loadable
@@ -116,8 +116,11 @@ async def run_plan(
 
     Returns the finished steps, the last observed state, and the results of the last checks.
     """
-    deployment.keyring.save()
     state = replace(state, request=replace(state.request, tries_settings=True))
+    if deployment.spec.modules and command in ("restart", "rotate"):
+        # Once they are recorded, a refusal would leave them for the next ``apply`` to continue.
+        require_right_modules(deployment, await current_state(deployment, state))
+    deployment.keyring.save()
     done: list[StepResult] = []
     async with deployment.locked(command):
         await deployment.require_unchanged_secrets()
