@@ -108,13 +108,18 @@ def test_salvage_keeps_the_data_of_modules_and_kept_names_it(fresh_lab, tmp_path
         assert site.run("salvage", node, "--yes", "--json").ok().json["keys"] == 2
         assert (send(site, "NOTE.GET before"), send(site, "NOTE.LABELED")) == ("1", "first")
 
-    result = site.run("kept", "restore", "--all", "--all-keys", "--yes")
+    restore = ("kept", "restore", "--all", "--all-keys", "--yes")
+    site.run(*restore).error(4, "NOTE.SET", "--keys '*'")
+    assert send(site, "GET plain") is None
+    result = site.run(*restore, "--keys", "*")
     assert (result.status, send(site, "GET plain")) == (1, "1"), result.transcript
     assert all(part in result.text for part in ("note----- (1)", "NOTE.SET", "outside keys", "base, before"))
     assert "dismiss" not in result.text
     send(site, "NOTE.SET plain 2")
     copy = site.run("kept", "--json").json["copies"][0]["id"]
-    site.run("kept", "restore", copy, "--all-keys", "--replace", "--yes").error(4, "value of a module")
+    site.run("kept", "restore", copy, "--keys=*", "--all-keys", "--replace", "--yes").error(
+        4, "value of a module"
+    )
 
     behind_hole = r"\0\0\0\0*3\r\n$8\r\nNOTE.SET\r\n$4\r\nlate\r\n$1\r\n1\r\n"
     restart_with(site, "a11", f"printf '{behind_hole}' | tee -a {file}")

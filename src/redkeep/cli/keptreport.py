@@ -143,8 +143,9 @@ def restored_text(result: Comparisons, request: Request) -> str:
 
 def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *, restored: bool) -> str:
     target = request.ids or ["--all"]
+    has_more = any(found.modules_left_out for found in result.copies)
     options = [
-        *(() if request.match == "*" else ("--keys", request.match)),
+        *(() if request.match == "*" and not has_more else ("--keys", request.match)),
         *(("--server", request.server) if request.server else ()),
         *["--all-keys"] * request.all_keys,
     ]
@@ -170,7 +171,6 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
             steps.append(
                 wrapped(tr("The deployment's values can be newer, and --replace would undo their changes."))
             )
-    has_more = any(found.modules_left_out for found in result.copies)
     if not has_more and any(not found.copy.dismissed for found in result.copies):
         steps.append(
             _advice(

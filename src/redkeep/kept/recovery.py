@@ -20,8 +20,8 @@ from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.datafiles.content import text_of
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
 from redkeep.keys.saving import save_snapshots
-from redkeep.messages import tr, trn
-from redkeep.model.advice import Run
+from redkeep.messages import joined, tr, trn
+from redkeep.model.advice import Run, again
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import DRILL_KEYS
 from redkeep.model.events import Approve, Emit, Note, confirm, question
@@ -44,6 +44,8 @@ class Request(Value):
     replace: bool = False
     #: whether keys count that are known not to be lost writes
     all_keys: bool = False
+    #: whether the user has typed the pattern, and so asks for only a part of the copy
+    is_selection: bool = False
 
 
 class Comparison(Value):
@@ -209,6 +211,18 @@ async def _restore(
     to_replace = found.changed if request.replace else ()
     if not found.missing and not to_replace:
         return Written()
+    if found.modules_left_out and deployment.spec.modules and not request.is_selection:
+        raise RefusedError(
+            tr(
+                "the data of modules cannot be written back, so no key of this copy was restored: {reason}",
+                reason=joined("; ", found.problems),
+            ),
+            where=found.copy.id,
+            next=tr(
+                "to write back only the other keys: {command}",
+                command=again(*request.ids, "--keys", "*").conditional,
+            ),
+        )
     await require_undoable(live, to_replace)
     await require_room(loaded.keys, live, [*found.missing, *to_replace])
     for problem in found.problems:

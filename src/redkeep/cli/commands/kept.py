@@ -14,7 +14,7 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import CommandLineError, show
 from redkeep.cli.running import INCOMPLETE, run
 from redkeep.messages import tr
-from redkeep.model.advice import Run
+from redkeep.model.advice import SUBJECT, Run
 from redkeep.model.typedkeys import from_argument
 
 
@@ -125,7 +125,9 @@ def restore(
     chosen, spec = _chosen("restore", ids, all_, keys), load_spec(file)
     from redkeep.kept import recovery
 
-    request = recovery.Request(chosen, from_argument(keys), server, replace, all_keys)
+    request = recovery.Request(
+        chosen, from_argument(keys), server, replace, all_keys, is_selection="--keys" in SUBJECT.get().options
+    )
     result = run(
         lambda approve, emit: recovery.restore(spec, file, request, approve=approve, emit=emit), yes=yes
     )
