@@ -124,9 +124,9 @@ def test_a_takeover_is_refused_with_the_line_for_a_migration(fresh_lab, tmp_path
     install(lab, JSON)
     start_old(lab, JSON)
     site.run.environment["REDKEEP_PASSWORD"] = "old"
-    assert "modules: [json]" in " ".join(
-        site.run("init", "--from", "10.77.0.11:7000", "--ssh", lab["a11"].ssh).ok().transcript.split()
-    )
+    result = site.run("init", "--from", "10.77.0.11:7000", "--ssh", lab["a11"].ssh).ok()
+    assert "modules: [json]" in " ".join(result.transcript.split())
+    assert " --into new.yaml\n" in result.transcript
     site.run("apply", "--yes", "--json").error(4, "it has modules", "redkeep migrate", "modules: [json]")
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.makersmodules import modules_line
+from redkeep.model.modules import LoadedModule
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address
 
@@ -19,23 +22,30 @@ _PORT_DISTANCE = 100
 _HIGH_PORT = 45_000
 
 
-def migrate_instead(source: str, mode: str) -> str:
+def migrate_instead(source: str, mode: str, modules: Iterable[LoadedModule] = ()) -> str:
     """``source`` is the URL of the servers' primary, and ``mode`` is their mode."""
     url = urlsplit(source)
+    apply: str = Run("apply", file="new.yaml")
+    if by_name := {module.name: module for module in modules}:
+        apply = tr(
+            "add `{line}` to that file, install the modules as docs/modules.md says, {apply}",
+            line=modules_line(by_name.values()),
+            apply=apply,
+        )
     if url.hostname and (url.hostname == "localhost" or is_loopback(url.hostname)):
         port = url.port + _PORT_DISTANCE if url.port and url.port < _HIGH_PORT else 6379
         return tr(
             "copy the keys to a new server instead. Other hosts cannot reach this address, so run these commands on "
             "the old server's host: {init}, {apply}, then: {into}",
             init=Run("init", "--host", "local", "--mode", mode, "--port", port, file="new.yaml"),
-            apply=Run("apply", file="new.yaml"),
+            apply=apply,
             into=Run("migrate", source, file="new.yaml"),
         )
     return tr(
         "copy the keys to new servers instead. Create them on other hosts or ports ({init}, {apply}), then: "
         "{into}",
         init=Run("init", file="new.yaml"),
-        apply=Run("apply", file="new.yaml"),
+        apply=apply,
         into=Run("migrate", source, file="new.yaml"),
     )
 

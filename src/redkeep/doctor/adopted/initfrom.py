@@ -34,7 +34,6 @@ from redkeep.planning.oldservers.obstacles import (
     obstacles,
     or_migrate,
     way_to_take_over,
-    with_modules,
 )
 from redkeep.planning.oldservers.sockets import socket_path
 from redkeep.planning.placing.networks import LOOPBACK
@@ -170,15 +169,12 @@ def _obstacle(checkup: Checkup, init: Run) -> str:
                 reasons=reasons,
                 step=step if has_no_port(view) else or_migrate(step, source, mode_of(checkup)),
             )
-        return (
-            tr(
-                "Redkeep cannot take over {node}: {reasons}. To have Redkeep operate the data, ",
-                node=node.name,
-                reasons=reasons,
-            )
-            + migrate_instead(source, mode_of(checkup))
-            + with_modules(m for n, v in checkup.servers for m in n.details.module_files or v.modules)
-        )
+        loaded = [m for n, v in checkup.servers for m in n.details.module_files or v.modules]
+        return tr(
+            "Redkeep cannot take over {node}: {reasons}. To have Redkeep operate the data, ",
+            node=node.name,
+            reasons=reasons,
+        ) + migrate_instead(source, mode_of(checkup), loaded)
     return ""
 
 

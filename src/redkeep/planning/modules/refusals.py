@@ -122,7 +122,8 @@ def _removed(state: State) -> Iterator[Problem]:
     for old in desired.modules[len(desired.spec.modules) :]:
         if old.entry in names:
             what = tr(
-                "the file of {module} was replaced by another module: {new}, and not {old}",
+                "the file of {module} was replaced by another module: {path} has {new}, but the deployment uses {old}",
+                path=listed(dict.fromkeys(old.paths.values())),
                 module=old.title,
                 new=names[old.entry],
                 old=old.name,

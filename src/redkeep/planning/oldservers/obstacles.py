@@ -10,7 +10,6 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
-from redkeep.model.makersmodules import modules_line
 from redkeep.model.migrateadvice import migrate_instead, source_url
 from redkeep.model.modules import BUILT_IN, LoadedModule
 from redkeep.model.process import ProcessFacts
@@ -101,20 +100,9 @@ def leave_supervisor(process: ProcessFacts) -> str:
     )
 
 
-def or_migrate(step: str, source: str, mode: str) -> str:
-    migrate = migrate_instead(source, mode)
+def or_migrate(step: str, source: str, mode: str, modules: Iterable[LoadedModule] = ()) -> str:
+    migrate = migrate_instead(source, mode, modules)
     return tr("{step}. If it must not restart, {migrate}", step=step, migrate=migrate) if step else migrate
-
-
-def with_modules(loaded: Iterable[LoadedModule]) -> str:
-    """Returns a sentence that follows the advice to migrate. Empty for servers without modules."""
-    if modules := {module.name: module for module in loaded}:
-        return tr(
-            ". Before apply, install the modules on the new hosts (docs/modules.md), and add `{line}` to the "
-            "new file. Indexes are then carried too",
-            line=modules_line(modules.values()),
-        )
-    return ""
 
 
 def _cluster_obstacles(cluster: ClusterView) -> Iterator[str]:
@@ -153,6 +141,5 @@ def cannot_take_over(
     return RefusedError(
         tr("Redkeep cannot take over {name}: {why}; nothing was changed", name=name, why=why),
         where=name,
-        next=or_migrate(step, source, spec.mode)
-        + with_modules(m for each in views.values() for m in each.modules),
+        next=or_migrate(step, source, spec.mode, (m for each in views.values() for m in each.modules)),
     )
