@@ -149,6 +149,15 @@ def test_changes_by_hand_are_named_and_repaired(fresh_lab, tmp_path):
     assert "more" not in lab.exec("a11", f"cat {NODE}/../identity").stdout
 
 
+def test_status_names_a_module_whose_addition_lacks_only_the_last_step(fresh_lab, tmp_path):
+    site = pair(fresh_lab, tmp_path)
+    for host in HOSTS[:2]:
+        site.lab.exec(host, f"""sed -i 's/"usable": true/"usable": false/' {NODE}/../identity""")
+    assert "cannot use the module json" in problems(site)[0][1]
+    site.apply()
+    assert problems(site) == []
+
+
 def test_a_replica_that_dropped_writes_gets_them_with_the_module(fresh_lab, tmp_path):
     site = pair(fresh_lab, tmp_path, "")
     install(site.lab, SEARCH)

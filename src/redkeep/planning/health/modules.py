@@ -13,6 +13,7 @@ from redkeep.model.finding import by_key, listed
 from redkeep.model.health import Advice, Condition, Kind, to_repair
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
+from redkeep.planning.identity import stored_modules
 from redkeep.planning.modules.files import file_problems
 from redkeep.planning.modules.running import foreign_modules, lacking_modules, module_reason
 from redkeep.planning.upgrade import replaced_files
@@ -28,6 +29,7 @@ def module_conditions(desired: Desired, observed: Observed, *, is_changing: bool
     lacking = by_key(
         (m.entry, node.name) for node, view in servers for m in lacking_modules(desired, view) if m.name
     )
+    withheld = {module.name for module in stored_modules(observed.hosts) if not module.usable}
     for module in desired.modules:
         if (nodes := lacking.get(module.entry)) and module.usable:
             yield _dropped_writes(module.title, nodes, to_repair())
@@ -37,6 +39,12 @@ def module_conditions(desired: Desired, observed: Observed, *, is_changing: bool
                 "applications cannot use the module {module} until {nodes} has restarted with it",
                 module=module.title,
                 nodes=listed(nodes),
+            )
+            yield Condition("deployment", _SAME, "no", "modules-differ", fact, (Advice("", Run("apply")),))
+        elif module.name in withheld and not is_changing:
+            fact = tr(
+                "applications cannot use the module {module} yet: its addition is unfinished",
+                module=module.title,
             )
             yield Condition("deployment", _SAME, "no", "modules-differ", fact, (Advice("", Run("apply")),))
     known = {module.name for module in desired.modules}
