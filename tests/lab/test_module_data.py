@@ -1,5 +1,6 @@
 """Data of modules in moves of hash slots, and in damaged files."""
 
+import shlex
 from functools import partial
 
 import pytest
@@ -109,9 +110,9 @@ def test_salvage_keeps_the_data_of_modules_and_kept_names_it(fresh_lab, tmp_path
         assert (send(site, "NOTE.GET before"), send(site, "NOTE.LABELED")) == ("1", "first")
 
     restore = ("kept", "restore", "--all", "--all-keys", "--yes")
-    site.run(*restore).error(4, "NOTE.SET", "--keys '*'")
+    (refused := site.run(*restore)).error(4, "NOTE.SET")
     assert send(site, "GET plain") is None
-    result = site.run(*restore, "--keys", "*")
+    result = site.run(*shlex.split(refused.stderr.rpartition("redkeep ")[2]), "--yes")
     assert (result.status, send(site, "GET plain")) == (1, "1"), result.transcript
     assert all(part in result.text for part in ("note----- (1)", "NOTE.SET", "outside keys", "base, before"))
     assert "dismiss" not in result.text

@@ -189,6 +189,7 @@ def test_a_module_with_which_the_first_server_does_not_start_is_taken_back(fresh
 def test_nothing_starts_the_servers_without_their_modules(fresh_lab, tmp_path):
     site = pair(fresh_lab, tmp_path)
     send(site, "NOTE.SET a 1")
+    site.run("rotate", "admin", "--yes").ok()
     site.write(PAIR.replace("source: package", "flavor: valkey, source: bundled") + "modules: [json]")
     site.run("plan").error(4, "cannot change its flavor")
     site.write(PAIR)
