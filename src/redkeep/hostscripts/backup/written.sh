@@ -42,7 +42,8 @@ stopped_appending() {
 # LAST. It runs on every server, because one that uploads nothing now can begin a chain with these files later.
 note_restart() {
     local data=$1 folder=$2 info=$3 now=$4 run_id previous='' known=0 start uptime asked file last
-    printf -v asked '%(%s)T' -1
+    # The uptime counts up to the server's time in the same reply. On a busy host, that can be seconds ago.
+    if read_number server_time_usec "$info"; then asked=$((VALUE / 1000000)); else printf -v asked '%(%s)T' -1; fi
     read_field run_id "$info"
     run_id=$VALUE
     [ -e "$data/appendonlydir/appendonly.aof.manifest" ] && read_number uptime_in_seconds "$info" || return 0
