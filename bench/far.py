@@ -1,8 +1,9 @@
 """Counts the round trips of short commands over a long link, beside those of `ssh HOST true`.
 
     python -m bench.far
-    python -m bench.far --mode cluster --engine bundled --tls --backups --user ops
+    python -m bench.far --mode sentinel --engine package --no-tls --no-backups --user root
 
+The default is a Cluster with TLS and scheduled backups, and a login that needs sudo.
 Each command runs on three lab hosts (tests/lab) with and without the delay, in turns. Its round trips are the
 difference of the medians, divided by the delay. Work that is done while the command waits therefore lowers the figure.
 """
@@ -41,16 +42,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--mode", choices=("sentinel", "cluster"), default="sentinel")
-    parser.add_argument("--engine", choices=ENGINES, default="package")
-    parser.add_argument("--tls", action="store_true")
-    parser.add_argument("--backups", action="store_true")
-    parser.add_argument("--user", choices=("root", "ops"), default="root", help="ops needs sudo")
+    parser.add_argument("--mode", choices=("sentinel", "cluster"), default="cluster")
+    parser.add_argument("--engine", choices=ENGINES, default="bundled")
+    parser.add_argument("--tls", action=argparse.BooleanOptionalAction, default=True)
+    parser.add_argument("--backups", action=argparse.BooleanOptionalAction, default=True)
+    parser.add_argument("--user", choices=("root", "ops"), default="ops", help="ops needs sudo")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--delay", type=int, default=200, help="round trip to the hosts, in milliseconds")
     options = parser.parse_args()
     lines = [f"mode: {options.mode}", f"engine: {ENGINES[options.engine]}", "accept_risk: true"]
-    lines += ["tls: true"] * options.tls + ["backup: {to: /mnt/backups}"] * options.backups
+    lines += ["tls: true"] * options.tls + ["backup: {to: /mnt/backups, every: 1h}"] * options.backups
     times: dict[tuple[str, int], list[float]] = defaultdict(list)
     with tempfile.TemporaryDirectory() as folder, Lab(["a11", "a12", "a13"], shared="/mnt/backups") as lab:
         site = Site.at(lab, Path(folder))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from redkeep.backup.owners import Owner
@@ -63,10 +63,26 @@ def settings_file(deployment: Session, state: State, host: str, owner: Owner, rc
     return RemoteFile(layout.backup_settings, text.encode(), 0o600)
 
 
+def wanted_files(deployment: Session, state: State, host: str, owner: Owner, rclone: str) -> list[RemoteFile]:
+    """Returns all files but that of the access keys."""
+    return [
+        RemoteFile(deployment.layout.backup_owner, owner.to_json(), 0o600),
+        *program_files(deployment.layout, state),
+        settings_file(deployment, state, host, owner, rclone),
+        *timer_files(deployment, state, host),
+    ]
+
+
+async def digests_on(host: Host, paths: Iterable[str]) -> dict[str, str]:
+    """Returns path -> SHA-256, for the files that exist."""
+    result = await host.run(shlex.join(["sha256sum", *paths]), check=False)
+    return {path: digest for digest, _, path in (line.partition("  ") for line in result.stdout.splitlines())}
+
+
 async def differing(host: Host, files: Sequence[RemoteFile]) -> list[RemoteFile]:
     """Returns the files that the host lacks, or has with other contents."""
-    digests = await host.run(shlex.join(["sha256sum", *(file.path for file in files)]), check=False)
-    return [file for file in files if f"{file.digest}  {file.path}\n" not in digests.stdout]
+    digests = await digests_on(host, (file.path for file in files))
+    return [file for file in files if digests.get(file.path) != file.digest]
 
 
 def settings_text(variables: dict[str, str], exported: dict[str, str]) -> str:

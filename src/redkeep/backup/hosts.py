@@ -13,7 +13,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
-from redkeep.backup.hostfiles import differing, program_files, settings_file, settings_text, timer_files
+from redkeep.backup.hostfiles import (
+    differing,
+    settings_file,
+    settings_text,
+    timer_files,
+    wanted_files,
+)
 from redkeep.backup.owners import Owner
 from redkeep.backup.reading import Script, read_catalog
 from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path
@@ -111,12 +117,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         program = await rclone.install(host, facts, lambda text: emit(Note(text)))
         settings = settings_file(deployment, state, name, owner, program)
         timers = timer_files(deployment, state, name)
-        files = [
-            RemoteFile(layout.backup_owner, owner.to_json(), 0o600),
-            *program_files(layout, state),
-            settings,
-            *timers,
-        ]
+        files = wanted_files(deployment, state, name, owner, program)
         if not missing_variables and not stored_credentials:
             files.append(RemoteFile(deployment.layout.backup_credentials, new_credentials, 0o600))
         changed = await differing(host, files)
@@ -153,8 +154,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
             await host.run(remove_timers_command(layout))
         return moved
 
-    if backup_spec.to.startswith("/") and len(names) > 1:
-        await _require_shared(deployment, names, backup_spec.to)
+    await require_shared(deployment, names, backup_spec.to)
     if any(await asyncio.gather(*map(install, names))):
         warning = tr(
             "warning  the backup store or its key has changed. Restore uses only the backups that this store has "
@@ -276,15 +276,21 @@ async def _clock(deployment: Session, host: str) -> int:
     return int((await deployment.fleet.hosts[host].run("date +%s")).stdout)
 
 
-async def _require_shared(deployment: Session, names: Sequence[str], folder: str) -> None:
-    """Raises ``RefusedError`` unless all hosts share ``folder``. Otherwise each host would have only part of a backup."""
-    hosts = [deployment.fleet.hosts[name] for name in names]
-    test_file = shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}")
-    await hosts[0].run(f"mkdir -p {shlex.quote(folder)} && touch {test_file}")
-    results = await asyncio.gather(*(host.run(f"[ -e {test_file} ]", check=False) for host in hosts))
-    await hosts[0].run(f"rm -f {test_file}")
-    for name, result in zip(names, results, strict=True):
-        if not result.ok:
+async def require_shared(deployment: Session, names: Sequence[str], folder: str) -> None:
+    """Raises ``RefusedError`` unless all hosts share a store that is a directory. Each would have only part of a backup."""
+    if not folder.startswith("/") or len(names) < 2:
+        return
+    hosts = deployment.fleet.hosts
+    # Each host deletes a test file of its own, which saves a command for tidying up.
+    files = {name: shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}") for name in names[1:]}
+    await hosts[names[0]].run(f"mkdir -p {shlex.quote(folder)} && touch {' '.join(files.values())}")
+    results = await asyncio.gather(
+        *(hosts[name].run(f"ls {file} && rm -f {file}", check=False) for name, file in files.items())
+    )
+    if not all(result.ok for result in results):
+        await hosts[names[0]].run(f"rm -f {' '.join(files.values())}")
+    for name, result in zip(files, results, strict=True):
+        if not result.stdout:
             raise RefusedError(
                 tr(
                     "the hosts do not share this directory: {host} does not see what {writer} writes",

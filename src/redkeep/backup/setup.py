@@ -7,16 +7,25 @@ import contextlib
 import os
 import shlex
 import time
+from dataclasses import replace
 
-from redkeep.backup.hostfiles import differing, program_files, settings_file, timer_files
-from redkeep.backup.hosts import APPLY_TIMEOUT_S, install_script, read_owner, script_on, server_hosts
+from redkeep.backup.hostfiles import differing, program_files
+from redkeep.backup.hosts import (
+    APPLY_TIMEOUT_S,
+    applied_settings,
+    install_script,
+    require_shared,
+    script_on,
+    server_hosts,
+)
+from redkeep.backup.installed import read_installed
 from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
-from redkeep.backup.owners import Catalog
-from redkeep.backup.reading import read_catalog
-from redkeep.backup.timer import remove_timers_command
+from redkeep.backup.owners import Catalog, Owner
+from redkeep.backup.reading import Script, read_catalog
+from redkeep.backup.timer import enable_timers_command, remove_timers_command
 from redkeep.errors import RedkeepError, RefusedError
-from redkeep.install import rclone, runtime
+from redkeep.install import runtime
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
@@ -25,6 +34,7 @@ from redkeep.planning.derive import State
 from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
+from redkeep.tasks import in_background
 from redkeep.usecases.apply.services import Outcome, Secret, Service
 
 #: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
@@ -57,21 +67,13 @@ async def _outdated(deployment: Session, state: State) -> tuple[str, ...]:
     if deployment.spec.backup is None:
         return ()
     try:
-        owner = await read_owner(deployment)
+        installed = await read_installed(deployment, state)
     except RedkeepError as error:  # apply runs its steps all the same
         return (joined(": ", (error.where, error.what)),)
-
-    async def line(name: str) -> str:
-        host = deployment.fleet.hosts[name]
-        program = await rclone.find(host, state.observed.facts[name])
-        files = [*program_files(deployment.layout, state), *timer_files(deployment, state, name)]
-        files += [settings_file(deployment, state, name, owner, program)] if owner and program else []
-        paths = [file.path for file in await differing(host, files)]
-        paths += [deployment.layout.backup_owner] * (not owner) + ["rclone"] * (not program)
-        return tr("install for backups on {host}: {files}", host=name, files=listed(paths)) if paths else ""
-
-    names = {node.host for node in state.desired.servers} & state.observed.facts.keys()
-    return tuple(filter(None, await asyncio.gather(*map(line, sorted(names)))))
+    return tuple(
+        tr("install for backups on {host}: {files}", host=name, files=listed(paths))
+        for name, paths in installed.outdated.items()
+    )
 
 
 async def renew_for_modules(deployment: Session, state: State) -> None:
@@ -88,7 +90,6 @@ async def renew_for_modules(deployment: Session, state: State) -> None:
 
 
 async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
-    """A store that has a verified backup and fails now is a fault of the store. Only that is a warning, and no error."""
     backup_spec, layout = deployment.spec.backup, deployment.layout
     if backup_spec is None:
         if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
@@ -107,32 +108,9 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     first = script_on(deployment, server_hosts(state)[0], APPLY_TIMEOUT_S)
     try:
         catalog = await read_catalog(first, owner)
-        for text in owner_notices(catalog, backup_spec.every, time.time()):
-            emit(Note(text))
-        _warn_of_modules(catalog, state, emit)
-        await first.run("announce")
+        await _announce(first, catalog, state, emit)
     except RedkeepError as error:
-        with contextlib.suppress(RedkeepError):
-            await record_problem(deployment, first.host.name, f"{_SET_UP}{error.what}")
-        proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
-        if not any(
-            isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)
-        ):
-            if backup_spec.environment:
-                error.next = tr(
-                    "{advice}. At a terminal, {apply} asks for the keys again",
-                    advice=error.next,
-                    apply=Run("apply").conditional,
-                )
-            return Outcome("backups", errors=(error,))
-        warning = tr(
-            "warning  backups will fail on {host}: {what}. {next}",
-            host=first.host.name,
-            what=error.what,
-            next=error.next,
-        )
-        emit(Note(warning))
-        return Outcome("backups")
+        return await _store_failed(deployment, state, error, emit)
     problem = shlex.quote(layout.backup_problem)
     had_failed = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
     mended = has_new_keys or (never_worked and had_failed.ok)
@@ -147,6 +125,74 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         is_new=mended or not had_settings,
         is_unused=len(catalog.own.backups) == len(catalog.backups),
     )
+
+
+async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:
+    """Reads the hosts and the store at once. If nothing is to be installed, starts the timers and writes to the store."""
+    layout, hosts, facts = deployment.layout, deployment.fleet.hosts, state.observed.facts
+    if deployment.spec.backup is None or _any_host_has(state, layout.backup_problem):
+        return None
+    backup_spec, names = applied_settings(deployment), server_hosts(state)
+    first = script_on(deployment, names[0], APPLY_TIMEOUT_S)
+    runtimes = (
+        runtime.is_missing(hosts[h.name], facts[h.name]) for h in deployment.spec.hosts if h.name in facts
+    )
+    reads = read_catalog(first, Owner("")), require_shared(deployment, names, backup_spec.to)
+    async with in_background(*reads) as (reading, sharing):
+        installed, missing = await asyncio.gather(
+            read_installed(deployment, state), asyncio.gather(*runtimes)
+        )
+        if not (installed.owner and installed.has_records) or installed.outdated or any(missing):
+            await sharing  # so that it deletes its test files
+            return None
+        owner = installed.owner
+
+        async def try_store() -> RedkeepError | None:
+            try:
+                await _announce(first, replace(await reading, me=owner), state, emit)
+            except RedkeepError as error:
+                return error
+            return None
+
+        timers = enable_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
+        async with in_background(try_store()) as (trying,):
+            await asyncio.gather(sharing, *(hosts[name].run(timers) for name in names if deployment.systemd))
+            error = await trying
+    return await _store_failed(deployment, state, error, emit) if error else Outcome("backups")
+
+
+async def _announce(script: Script, catalog: Catalog, state: State, emit: Emit) -> None:
+    """Warns of what the store holds, and stores the owner's record, which proves that the hosts may write there."""
+    assert state.desired.spec.backup is not None
+    for text in owner_notices(catalog, state.desired.spec.backup.every, time.time()):
+        emit(Note(text))
+    _warn_of_modules(catalog, state, emit)
+    await script.run("announce")
+
+
+async def _store_failed(deployment: Session, state: State, error: RedkeepError, emit: Emit) -> Outcome:
+    """A store that has a verified backup and fails now is a fault of the store. Only that is a warning, and no error."""
+    backup_spec, layout, host = deployment.spec.backup, deployment.layout, server_hosts(state)[0]
+    assert backup_spec is not None
+    with contextlib.suppress(RedkeepError):
+        await record_problem(deployment, host, f"{_SET_UP}{error.what}")
+    proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
+    if not any(isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)):
+        if backup_spec.environment:
+            error.next = tr(
+                "{advice}. At a terminal, {apply} asks for the keys again",
+                advice=error.next,
+                apply=Run("apply").conditional,
+            )
+        return Outcome("backups", errors=(error,))
+    warning = tr(
+        "warning  backups will fail on {host}: {what}. {next}",
+        host=host,
+        what=error.what,
+        next=error.next,
+    )
+    emit(Note(warning))
+    return Outcome("backups")
 
 
 def _warn_of_modules(catalog: Catalog, state: State, emit: Emit) -> None:
@@ -174,4 +220,4 @@ async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> No
     await asyncio.gather(*(prepare(h.name) for h in deployment.spec.hosts if h.name in state.observed.facts))
 
 
-BACKUPS = Service(_missing, _outdated, set_up)
+BACKUPS = Service(_missing, _outdated, set_up, _confirm)

@@ -21,7 +21,7 @@ from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.base import Host
 from redkeep.install import condaforge
 from redkeep.install.installation import Notify, install_folder
-from redkeep.install.unpacking import is_whole, unpack
+from redkeep.install.unpacking import is_whole, unpack, whole_test
 from redkeep.messages import tr
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -68,12 +68,38 @@ def python_path(host: Host, facts: HostFacts) -> str:
     return next((f"{base}/{each.folder}/bin/python" for each in programs if each.name == "python"), "")
 
 
-async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
-    """Copies what the host does not have yet. Raises ``NoRuntime``."""
+async def _folders(host: Host, facts: HostFacts, libraries: tuple[str, ...]) -> tuple[Runtime, list[str]]:
+    """Returns the runtime, and its folders on the host: Python, Redkeep's code, and the libraries if there are any."""
+    program = python_path(host, facts)
+    python = program.removesuffix("/bin/python")
+    base = posixpath.dirname(python)
+    code = f"{base}/code-{(await asyncio.to_thread(_code))[0]}"
+    more = [f"{base}/libraries-{(await asyncio.to_thread(_libraries, libraries))[0]}"] if libraries else []
+    return Runtime(program, ":".join([code, f"{python}/site-packages", *more])), [python, code, *more]
+
+
+async def find(host: Host, facts: HostFacts, libraries: tuple[str, ...] = ()) -> Runtime | None:
+    """Returns the runtime if the host has all of it."""
     if _uses_own_python(host, facts):
         inherited = os.environ.get("PYTHONPATH", "").split(":")
         paths = [_PACKAGE.parent, *(Path.cwd() / path for path in inherited if path)]
         return Runtime(sys.executable, ":".join(map(str, paths)))
+    if not python_path(host, facts):
+        return None
+    runtime, folders = await _folders(host, facts, libraries)
+    test = f"{whole_test(*folders)}\n{shlex.quote(runtime.program)} --version"
+    return runtime if (await host.run(test, check=False)).ok else None
+
+
+async def is_missing(host: Host, facts: HostFacts) -> bool:
+    """Whether ``install`` would copy something."""
+    return bool(python_path(host, facts)) and not await find(host, facts)
+
+
+async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
+    """Copies what the host does not have yet. Raises ``NoRuntime``."""
+    if found := await find(host, facts):
+        return found
     where = tr("host {host}", host=host.name)
     program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "python"), None)
     if program is None:
@@ -81,15 +107,8 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
             tr("Redkeep has no Python for {architecture} processors", architecture=facts.architecture),
             where=where,
         )
-    base = posixpath.dirname(install_folder(host, facts))
-    digest, files = await asyncio.to_thread(_code)
-    python, code = f"{base}/{program.folder}", f"{base}/code-{digest}"
-    runtime = Runtime(python_path(host, facts), f"{code}:{python}/site-packages")
-    if (
-        await is_whole(host, python, code)
-        and (await host.run(shlex.join([runtime.program, "--version"]), check=False)).ok
-    ):
-        return runtime
+    runtime, (python, code) = await _folders(host, facts, ())
+    base, (_, files) = posixpath.dirname(python), _code()
     try:
         await asyncio.gather(condaforge.copy(program, host, base, note), unpack(host, _packed(files), code))
         # The import compiles most modules, which would otherwise delay the first job by seconds.
@@ -109,14 +128,13 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
 
 async def install_with(libraries: tuple[str, ...], host: Host, facts: HostFacts, note: Notify) -> Runtime:
     """Like ``install``, and also copies these packages of this computer. They must work without compiled code."""
-    runtime = await install(host, facts, note)
-    if _uses_own_python(host, facts):
-        return runtime
-    digest, files = await asyncio.to_thread(_libraries, libraries)
-    folder = f"{posixpath.dirname(install_folder(host, facts))}/libraries-{digest}"
+    if found := await find(host, facts, libraries):
+        return found
+    await install(host, facts, note)
+    runtime, (*_, folder) = await _folders(host, facts, libraries)
     if not await is_whole(host, folder):
-        await unpack(host, _packed(files), folder)
-    return Runtime(runtime.program, f"{runtime.modules}:{folder}")
+        await unpack(host, _packed(_libraries(libraries)[1]), folder)
+    return runtime
 
 
 @functools.cache

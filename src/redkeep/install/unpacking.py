@@ -14,8 +14,13 @@ from redkeep.hostscripts import invocation
 _UNPACK_TIMEOUT_S = 600.0
 
 
+def whole_test(*folders: str) -> str:
+    """Returns a script that exits with 1 unless all folders are whole."""
+    return invocation("install/whole", *folders, GLOB="", DAMAGED=1)
+
+
 async def is_whole(host: Host, *folders: str) -> bool:
-    return (await host.run(invocation("install/whole", *folders, GLOB="", DAMAGED=1), check=False)).ok
+    return (await host.run(whole_test(*folders), check=False)).ok
 
 
 async def unpack(host: Host, packed: Path | bytes, target: str) -> None:

@@ -46,5 +46,12 @@ def reading_ahead(spec: Spec, engine: EngineRequest, fleet: Fleet, reads: Collec
             host.ahead.begin(software_of, host, spec.name, "all software" in reads)
     yield
     # This is needed last, and a ninth command at once would delay a record (MAX_CONCURRENT_COMMANDS).
-    for host in remote.values() if "backups" in reads and spec.backup else ():
-        host.ahead.begin(recorded_on, host, fleet.layout.base)
+    if "backups" in reads:
+        read_backups_ahead(spec, fleet)
+
+
+def read_backups_ahead(spec: Spec, fleet: Fleet) -> None:
+    """For the next ``assess``."""
+    for host in fleet.reachable_hosts.values():
+        if spec.backup and not host.is_local:
+            host.ahead.begin(recorded_on, host, fleet.layout.base)

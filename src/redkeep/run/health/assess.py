@@ -74,7 +74,6 @@ from redkeep.run.health.replicalag import lag_conditions
 from redkeep.run.health.verdict import verdict
 from redkeep.run.migration.job import with_first_step
 from redkeep.run.migration.observing import migration_facts
-from redkeep.run.observing import current_state
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session
@@ -104,16 +103,12 @@ async def assess(
     state: State,
     removed: RemovedHosts | None = None,
     *,
-    stale: bool = False,
     applied: tuple[Session, State] | None = None,
 ) -> Assessment:
     """Judges the deployment against the file that was applied last, whatever edit waits.
 
-    With ``stale``, the nodes in ``state`` are out of date, and are asked again. ``applied`` is the result of
-    ``as_applied``, if the caller has it already.
+    ``applied`` is the result of ``as_applied``, if the caller has it already.
     """
-    if stale:  # backups are set up last
-        state = await current_state(deployment, state, hosts=bool(deployment.spec.backup), engine=False)
     repairs = only_repairs(deployment, state)
     is_changing = bool(lock_holder(state.observed)[1])
     of_machines = [] if is_changing else [*machine_conditions(state, deployment.fleet.unconfirmed)]

@@ -33,12 +33,14 @@ from redkeep.run.converge import StepResult
 from redkeep.run.health.assess import assess
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
+from redkeep.run.readahead import read_backups_ahead
 from redkeep.run.removedhosts import RemovedHosts, contact_removed
 from redkeep.run.session import Session
 from redkeep.run.steps import Context
 from redkeep.run.steps.replication import wait_for_take_back
 from redkeep.run.verify import Check, Verified
 from redkeep.state import members
+from redkeep.tasks import in_background
 from redkeep.usecases.apply.entering import begin_apply
 from redkeep.usecases.apply.hungnodes import hung_nodes
 from redkeep.usecases.apply.neededtools import Lack, install_offered, lacks
@@ -62,6 +64,7 @@ from redkeep.usecases.apply.services import (
     Outcome,
     Service,
     ask_for_passwords,
+    confirm_all,
     gather_secrets,
     set_up_all,
 )
@@ -175,8 +178,11 @@ async def apply(
         state, plan = await run.plan(state)
         await gather_secrets(services, deployment, state, ask)
         checks: list[Check] = []
+        confirmed: dict[Service, Outcome] = {}
         if not plan and not deployment.rotating:  # steps can become necessary while the servers get ready
-            state, plan, checks = await run.wait_until_ready(state)
+            async with in_background(confirm_all(services, deployment, state, emit)) as (confirming,):
+                state, plan, checks = await run.wait_until_ready(state)
+                confirmed = {} if plan else await confirming
         done: list[StepResult] = []
         if has_work := bool(plan) or deployment.rotating:
             state = await run.install(state, plan, await run.ask(state, plan))
@@ -187,8 +193,10 @@ async def apply(
             await run.record_without_steps(state, checks)
         await run.save_members(state)
         is_ready = not has_work or all(c.ok for c in checks)
-        outcomes = await set_up_all(services if is_ready else (), deployment, state, emit)
-        return await _result(deployment, state, started, done, checks, outcomes)
+        outcomes = await set_up_all(services if is_ready else (), deployment, state, emit, confirmed)
+        has_set_up = bool(spec.backup) and len(confirmed) < len(services)
+        health = await _final_health(deployment, state, hosts=has_set_up)
+        return _result(deployment, state, started, done, checks, outcomes, health)
 
 
 @dataclass
@@ -314,15 +322,27 @@ class _Run:
         members.save(local_state, state.identity, done=True, unreachable=left, proxies=proxies)
 
 
-async def _result(
+async def _final_health(deployment: Session, state: State, *, hosts: bool) -> Health:
+    """Asks the nodes again, and with ``hosts`` also the hosts. Meanwhile, the hosts sync their disks."""
+
+    async def judge() -> Health:
+        read_backups_ahead(deployment.spec, deployment.fleet)
+        present = await current_state(deployment, state, hosts=hosts, engine=False)
+        return (await assess(deployment, present)).health
+
+    health, _ = await asyncio.gather(judge(), deployment.end_changes())
+    return health
+
+
+def _result(
     deployment: Session,
     state: State,
     started: float,
     done: list[StepResult],
     checks: list[Check],
     outcomes: tuple[Outcome, ...],
+    health: Health,
 ) -> ApplyResult:
-    assessment, _ = await asyncio.gather(assess(deployment, state, stale=True), deployment.end_changes())
     return ApplyResult(
         bool(done) or any(outcome.is_new for outcome in outcomes),
         time.monotonic() - started,
@@ -333,7 +353,7 @@ async def _result(
         tuple(sorted(deployment.unfinished.requests.keys() & {"reshard", "switchover"}))
         if not state.request.left_out
         else (),
-        assessment.health,
+        health,
         tuple(sorted(state.request.left_out)),
         outcomes,
     )

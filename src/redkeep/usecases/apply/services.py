@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -46,6 +47,8 @@ class Service(Value):
     #: for ``plan``: returns a line for each host on which ``set_up`` would change something
     outdated: Callable[[Session, State], Awaitable[tuple[str, ...]]]
     set_up: Callable[[Session, State, Emit], Awaitable[Outcome]]
+    #: For an unchanged file: tests in few round trips what ``set_up`` would. ``None`` if that has something to install.
+    confirm: Callable[[Session, State, Emit], Awaitable[Outcome | None]]
 
 
 #: Returns an empty string if the user skips the question.
@@ -106,11 +109,32 @@ async def gather_secrets(
     return left
 
 
-async def set_up_all(
+async def confirm_all(
     services: Sequence[Service], deployment: Session, state: State, emit: Emit
+) -> dict[Service, Outcome]:
+    """Returns the services that need no ``set_up``."""
+
+    async def confirm(service: Service) -> Outcome | None:
+        try:
+            return await service.confirm(deployment, state, emit)
+        except RedkeepError:  # ``set_up`` mends or reports it
+            return None
+
+    if deployment.edit.waits:
+        return {}
+    outcomes = await asyncio.gather(*map(confirm, services))
+    return {service: outcome for service, outcome in zip(services, outcomes, strict=True) if outcome}
+
+
+async def set_up_all(
+    services: Sequence[Service],
+    deployment: Session,
+    state: State,
+    emit: Emit,
+    confirmed: Mapping[Service, Outcome],
 ) -> tuple[Outcome, ...]:
     """Forgets the typed secrets also after a failure, so that the next ``apply`` asks for a mistyped one again."""
-    outcomes = tuple([await service.set_up(deployment, state, emit) for service in services])
+    outcomes = tuple([confirmed.get(each) or await each.set_up(deployment, state, emit) for each in services])
     if services:
         entered.forget(deployment.local_state)
     return outcomes

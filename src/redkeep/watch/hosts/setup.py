@@ -136,8 +136,23 @@ async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     return Outcome("alerts", bool(changed), (*errors, *errors_of(failures, alerts)))
 
 
-async def _install_sender(deployment: Session, state: State, name: str, emit: Emit) -> None:
-    host, path = deployment.fleet.hosts[name], deployment.layout.alerts_python
+async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:
+    async def has_sender(name: str) -> bool:
+        host, facts = deployment.fleet.hosts[name], state.observed.facts[name]
+        found, launcher = await asyncio.gather(
+            runtime.find(host, facts, _LIBRARIES), host.read(deployment.layout.alerts_python)
+        )
+        _require_client(state, name)
+        return found is not None and launcher == _launcher(found)
+
+    names = [host.name for host in deployment.spec.hosts if host.name in state.observed.facts]
+    outdated, senders = await asyncio.gather(
+        _outdated(deployment, state), asyncio.gather(*map(has_sender, names))
+    )
+    return Outcome("alerts") if all(senders) and not outdated else None
+
+
+def _require_client(state: State, name: str) -> None:
     installed = state.observation.installed.get(name)
     if state.tls.on and installed and not installed.cli:
         raise EngineError(
@@ -145,13 +160,21 @@ async def _install_sender(deployment: Session, state: State, name: str, emit: Em
             where=name,
             next=tr("put it beside {server}, then run {apply}", server=installed.server, apply=Run("apply")),
         )
+
+
+def _launcher(found: runtime.Runtime) -> bytes:
+    variables = {"PYTHON": found.program, "PYTHONPATH": found.modules, "SYSTEM_CAS": " ".join(SYSTEM_CAS)}
+    return ("#!/bin/sh\n" + shell_variables(variables) + script("alerts/python")).encode()
+
+
+async def _install_sender(deployment: Session, state: State, name: str, emit: Emit) -> None:
+    host, path = deployment.fleet.hosts[name], deployment.layout.alerts_python
+    _require_client(state, name)
     found = await runtime.install_with(
         _LIBRARIES, host, state.observed.facts[name], lambda text: emit(Note(text))
     )
-    variables = {"PYTHON": found.program, "PYTHONPATH": found.modules, "SYSTEM_CAS": " ".join(SYSTEM_CAS)}
-    text = "#!/bin/sh\n" + shell_variables(variables) + script("alerts/python")
-    if await host.read(path) != text.encode():
-        await host.write([RemoteFile(path, text.encode(), 0o700)])
+    if await host.read(path) != (launcher := _launcher(found)):
+        await host.write([RemoteFile(path, launcher, 0o700)])
 
 
 async def _store(deployment: Session, name: str, record: Recipients) -> None:
@@ -168,4 +191,4 @@ async def _store(deployment: Session, name: str, record: Recipients) -> None:
     await host.run(f"{mark} && {shlex.quote(layout.alerts_script)} --planned")
 
 
-ALERTS = Service(_missing, _outdated, _set_up)
+ALERTS = Service(_missing, _outdated, _set_up, _confirm)
