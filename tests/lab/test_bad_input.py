@@ -220,7 +220,7 @@ def fake_tool(lab: Lab, tool: str, body: str) -> None:
 
 def test_bundled_server_is_refused_for_another_architecture_or_an_old_glibc(site: Site) -> None:
     write_yaml(site, f"{STANDALONE}\n{BUNDLED}")
-    fake_tool(site.lab, "uname", '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"')
+    fake_tool(site.lab, "uname", '/usr/bin/uname "$@" | sed s/x86_64/aarch64/')
     site.run("apply", "--yes").error(
         1, "a11 is aarch64", "bundled server is built for x86_64", "source: package"
     )

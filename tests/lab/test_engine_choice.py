@@ -178,7 +178,7 @@ def test_arm64_gets_the_package_and_the_makers_rclone(fresh_lab: LabFactory, tmp
     """The host only says that it is arm64, so the archive has the x86 program."""
     site = Site.at(fresh_lab(["a11"]), tmp_path)
     for tool, body in {
-        "uname": '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"',
+        "uname": '/usr/bin/uname "$@" | sed s/x86_64/aarch64/',
         "rclone": "echo rclone v1.60.1-DEV",
     }.items():
         site.lab.exec(
