@@ -172,6 +172,7 @@ def test_unknown_arguments_point_to_the_help(deployment: Standalone) -> None:
     deployment("apply", "--frce").error(2, "--frce", "redkeep apply --help")
     deployment("apply", "--json", "--frce").error(2, "--frce", "redkeep apply --help")
     deployment("url", "--user", "bob").error(2, "bob", "redkeep url --account NAME")
+    deployment("cli", "--scan").error(2, "--scan", "redkeep cli -- --scan")
 
 
 def test_invalid_archives_are_refused(tmp_path: Path) -> None:
