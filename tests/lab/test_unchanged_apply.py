@@ -64,7 +64,7 @@ def test_what_a_host_lacks_is_installed(site):
         ("rm /opt/redkeep/code-*/redkeep/errors.py", "ls /opt/redkeep/code-*/redkeep/errors.py"),
     ):
         site.lab.exec("a12", damage)
-        site.apply()
+        assert site.apply()["problems"] == [], damage
         assert site.lab.exec("a12", proof, check=False).returncode == 0, damage
 
 
@@ -77,3 +77,15 @@ def test_a_directory_that_is_no_longer_shared_is_reported(site):
     assert result.status == 1
     assert "a12 does not see what a11 writes" in result.json["not_set_up"][0]["what"]
     assert site.lab.exec("a11", "ls -A /mnt/backups").stdout.split() == [NAME]
+
+
+def test_a_store_that_refuses_writes_is_a_problem_until_it_works(site):
+    store = f"/mnt/backups/{NAME}"
+    site.lab.exec("a11", f"mount --bind -o ro {store} {store}")
+    try:
+        result = site.run("apply", "--yes", "--json").ok()
+    finally:
+        site.lab.exec("a11", f"umount -l {store}")
+    assert result.stderr.count("backups will fail on a11") == 1
+    assert result.json["problems"]
+    assert "during apply" not in str(site.apply()["problems"])

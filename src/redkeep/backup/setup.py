@@ -158,7 +158,11 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
         async with in_background(try_store()) as (trying,):
             await asyncio.gather(sharing, *(hosts[name].run(timers) for name in names if deployment.systemd))
             error = await trying
-    return await _store_failed(deployment, state, error, emit) if error else Outcome("backups")
+    return (
+        await _store_failed(deployment, state, error, emit)
+        if error
+        else Outcome("backups", was_in_order=True)
+    )
 
 
 async def _announce(script: Script, catalog: Catalog, state: State, emit: Emit) -> None:

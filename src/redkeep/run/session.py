@@ -150,10 +150,14 @@ class Session:
         self.fleet.drop_reads_ahead()
         self._guards.append(guards)
 
-    async def end_changes(self) -> None:
+    async def sync_disks(self) -> None:
         """Syncs the hosts' disks, if the command was allowed to change them."""
         if self.may_change and self.systemd:
             await asyncio.gather(*map(_sync_disks, self.fleet.reachable_hosts.values()))
+
+    async def end_changes(self, *, is_synced: bool = False) -> None:
+        if not is_synced:
+            await self.sync_disks()
         self._guards.clear()
 
     @property

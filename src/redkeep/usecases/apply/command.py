@@ -179,23 +179,31 @@ async def apply(
         await gather_secrets(services, deployment, state, ask)
         checks: list[Check] = []
         confirmed: dict[Service, Outcome] = {}
+        early: Health | None = None
         if not plan and not deployment.rotating:  # steps can become necessary while the servers get ready
             async with in_background(confirm_all(services, deployment, state, emit)) as (confirming,):
                 state, plan, checks = await run.wait_until_ready(state)
-                confirmed = {} if plan else await confirming
+                if not plan:
+                    await run.record_without_steps(state, checks)
+                    if spec.backup and (not confirming.done() or confirming.result()):
+                        early = await _synced_health(
+                            deployment, state, hosts=False
+                        )  # while the store is tested
+                    confirmed = await confirming
         done: list[StepResult] = []
         if has_work := bool(plan) or deployment.rotating:
             state = await run.install(state, plan, await run.ask(state, plan))
             done, state, checks = await run.carry_out(
                 state
             )  # the next stage, observe again, until the plan is empty
-        else:
-            await run.record_without_steps(state, checks)
         await run.save_members(state)
         is_ready = not has_work or all(c.ok for c in checks)
         outcomes = await set_up_all(services if is_ready else (), deployment, state, emit, confirmed)
-        has_set_up = bool(spec.backup) and len(confirmed) < len(services)
-        health = await _final_health(deployment, state, hosts=has_set_up)
+        if early and not early.texts and all(outcome.was_in_order for outcome in outcomes):
+            health = early
+        else:
+            health = await _synced_health(deployment, state, hosts=bool(spec.backup))
+        await deployment.end_changes(is_synced=True)
         return _result(deployment, state, started, done, checks, outcomes, health)
 
 
@@ -322,7 +330,7 @@ class _Run:
         members.save(local_state, state.identity, done=True, unreachable=left, proxies=proxies)
 
 
-async def _final_health(deployment: Session, state: State, *, hosts: bool) -> Health:
+async def _synced_health(deployment: Session, state: State, *, hosts: bool) -> Health:
     """Asks the nodes again, and with ``hosts`` also the hosts. Meanwhile, the hosts sync their disks."""
 
     async def judge() -> Health:
@@ -330,7 +338,7 @@ async def _final_health(deployment: Session, state: State, *, hosts: bool) -> He
         present = await current_state(deployment, state, hosts=hosts, engine=False)
         return (await assess(deployment, present)).health
 
-    health, _ = await asyncio.gather(judge(), deployment.end_changes())
+    health, _ = await asyncio.gather(judge(), deployment.sync_disks())
     return health
 
 

@@ -39,6 +39,8 @@ class Outcome(Value):
     errors: tuple[RedkeepError, ...] = ()
     #: whether the store has no backup of other hosts. If those were lost, a restore comes before a first backup.
     is_unused: bool = False
+    #: whether ``confirm`` has found nothing to install or to record
+    was_in_order: bool = False
 
 
 class Service(Value):

@@ -149,7 +149,7 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
     outdated, senders = await asyncio.gather(
         _outdated(deployment, state), asyncio.gather(*map(has_sender, names))
     )
-    return Outcome("alerts") if all(senders) and not outdated else None
+    return Outcome("alerts", was_in_order=True) if all(senders) and not outdated else None
 
 
 def _require_client(state: State, name: str) -> None:
