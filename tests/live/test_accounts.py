@@ -266,7 +266,9 @@ def test_the_installed_server_reads_the_accounts_first(build) -> None:
     """No valid file has a command that these builds lack, so the test makes the lines."""
     host = LocalHost(sudo=False)
     good, bad = (f"user {name} reset on {ACCOUNT_MARK}{'0' * 32} +{name}" for name in ("get", "absent"))
-    node = SimpleNamespace(acl=[good], command=[build.binary.path], host="local", engine=build.binary.engine)
+    node = SimpleNamespace(
+        files=(), acl=[good], command=[build.binary.path], host="local", engine=build.binary.engine
+    )
     assert asyncio.run(refused_account(host, "", node)) is None
     node.acl.append(bad)
     problem = asyncio.run(refused_account(host, "", node))
