@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from tests.live.site import Site
-from tests.releases.released import WITH_KEYS, Released
+from tests.releases.released import WITH_UPDATE, Released
 
 ROUNDS = 15
 #: Seconds that a command may take longer than in that release. For --help, this only covers the noise.
@@ -48,21 +48,21 @@ def compare(title: str, clock: Callable[[], float], sides: Sequence[Callable[[],
 def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         site = Site(Path(folder), "sentinel", 3)
-        released = Released.like(site.run, WITH_KEYS)
+        released = Released.like(site.run, WITH_UPDATE)
         run = partial(subprocess.run, check=True, capture_output=True, cwd=site.run.folder)
 
         def sides(command: str) -> list[Callable[[], object]]:
             return [partial(run, r.argv(*command.split()), env=r.variables()) for r in (site.run, released)]
 
         met = (
-            compare(f"--help: time, beside {WITH_KEYS}", time.perf_counter, sides("--help"))
+            compare(f"--help: time, beside {WITH_UPDATE}", time.perf_counter, sides("--help"))
             <= MAX_HELP_EXTRA_S
         )
         site.write()
         try:
             released("apply", "--yes").ok()
             for command in ("status", "url", "cli get a"):
-                title = f"{command}: processor time, beside {WITH_KEYS}"
+                title = f"{command}: processor time, beside {WITH_UPDATE}"
                 met &= compare(title, processor_seconds, sides(command)) <= MAX_COMMAND_EXTRA_S
         finally:
             site.destroy()
