@@ -6,8 +6,12 @@
   pages:
     - README.md
     - docs/install.md
+    - docs/tutorial.md
     - docs/deploy.md
     - docs/applications.md
+    - docs/browse.md
+    - docs/glossary.md
+    - docs/README.md
 - en: End an outage
   zh: 处理故障
   pages:
@@ -66,6 +70,8 @@
     - docs/spelling.md
     - docs/scripting.md
     - docs/findings.md
+    - docs/backup-details.md
+    - docs/watch-details.md
     - docs/data.md
     - docs/limits.md
     - docs/measurements.md

@@ -24,9 +24,9 @@ LAG_S = 5
 _LEARNING_S = 20
 #: docs/lost-writes.md: the notice comes "up to a minute later".
 _NOTICE_S = 80
-#: docs/watch.md: an alert comes after 3 seconds, or after 20 if writes fail again before recovery.
+#: docs/watch-details.md: an alert comes after 3 seconds, or after 20 if writes fail again before recovery.
 _ALERT_S = 35
-#: docs/watch.md: "writes work again" comes after a minute at the latest. It can wait for the hosts' logs for another.
+#: watch-details.md: "writes work again" comes after a minute at the latest. It can wait for the hosts' logs for another.
 _ALL_CLEAR_S = 140
 
 

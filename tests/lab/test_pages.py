@@ -3,9 +3,10 @@
 import re
 import shutil
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 
 import pytest
+from redis import Redis
 
 from tests.killed import killed_after
 
@@ -62,6 +63,26 @@ def test_deploy(site_of):
     assert len(site.primaries()) == 3
 
 
+def test_browse(site_of, root):
+    site = site_of("a11")
+    site.write(COMMON + "mode: cluster\nreplicas: 0\ntls: true\nport: 6379")
+    site.apply()
+    site.run("cli", "set", "cart:{b}", "tea").ok()  # a slot of the first shard
+    with Page("docs/browse.md", site.run, {"sz-1": "a11"}) as page:
+        page.type(".*")
+        for command in ("cli -- --scan .*", "cli sz-1.*"):
+            assert page.type(command).stdout == "cart:{b}\n"
+    words = re.search(r"(?m)^    ssh (.*)", (root / "docs/browse.md").read_text())[1]
+    words = words.replace("203.0.113.11", site.lab["a11"].public).split()
+    access = site.access()["common"] | {"ssl_ca_certs": site.run.folder / f".redkeep/{NAME}/pki/ca.crt"}
+    with site.lab.popen(["ssh", "-F", str(site.lab.ssh.config), *words]) as tunnel:
+        try:
+            with Redis("127.0.0.1", 6390, username="default", ssl_check_hostname=True, **access) as client:
+                assert site.lab.call(lambda: eventually(lambda: client.get("cart:{b}"))) == "tea"
+        finally:
+            tunnel.kill()
+
+
 def test_change(site_of):
     site = site_of(*HOSTS, "a14")
     site.write(COMMON + "mode: cluster", only=HOSTS)
@@ -109,7 +130,6 @@ def test_backup(site_of, tmp_path):
         page.examples = {
             "20261222-193624": backup["id"],
             "1a2b3c4d": backup["owner"],
-            "2026-12-24T14:02:59": f"{moment + timedelta(hours=8):%FT%T}",
             **dict.fromkeys(("yesterday 14:03", "10 minutes ago", "14:02:59"), f"{moment:%T}"),
         }
         page.type("backup (list|rehearse).*")
@@ -128,7 +148,7 @@ def test_backup(site_of, tmp_path):
         site.write(text + BACKUP, only=["a12"])
         page.type("apply")
         run.environment = {**run.environment, "REDKEEP_BACKUP_KEY": key}
-        page.type("backup key --replace", "apply", "restore", "restore --owner .*", "backup claim")
+        page.type("backup key --replace", "apply", "restore", "restore --owner .*", "backup claim", "url .*")
         assert get(run, "cart:7") == "tea"
 
 

@@ -120,11 +120,11 @@ def test_full_memory_deleted_keys_and_damaged_files(deploy, tmp_path):
         for number in range(100):
             client.set(f"large:{number}", bytes(1 << 20))
     site.write(f"replicas: 0\n{settings}maxmemory: 256MiB\n")
-    follow(site, "The servers refuse commands")
+    follow(site, "Out of memory")
     assert accepts_writes(site, site.port)
 
     site.admin(site.port).flushall()
-    follow(site, "The data is wrong")
+    follow(site, "The data is wrong", skip="--at")
     assert site.admin(site.port).keys() == ["before"]
 
     folder = power_off(site, site.port)

@@ -26,15 +26,15 @@ def test_links_lead_to_files_and_headings(page: Path) -> None:
             assert anchor in [re.sub(r"[^\w -]", "", h).lower().replace(" ", "-") for h in headings], target
 
 
-@pytest.mark.parametrize(("readme", "heading"), [("README.md", "All pages"), ("README.zh.md", "全部文档")])
-def test_readme_has_a_table_of_all_pages(readme: str, heading: str) -> None:
-    """Of a page that exists in both languages, the table has the one in the README's language."""
-    section = (ROOT / readme).read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
+@pytest.mark.parametrize("readme", ["README.md", "README.zh.md"])
+def test_the_index_has_all_pages(readme: str) -> None:
+    """Of a page that exists in both languages, the index has the one in its own language."""
+    section = (ROOT / "docs" / readme).read_text(encoding="utf-8")
     rows = "".join(line for line in section.splitlines() if line.startswith("|"))
-    pages = {page.name for page in ROOT.glob("docs/*.md")}
+    pages = {page.name for page in ROOT.glob("docs/*.md") if "README" not in page.name}
     chinese = {name for name in pages if name.endswith(".zh.md")}
     other_language = {name.replace(".zh", "") for name in chinese} if ".zh" in readme else chinese
-    assert set(re.findall(r"\]\(docs/([^)#]+\.md)\)", rows)) == pages - other_language
+    assert set(re.findall(r"\]\(([^)#/]+\.md)\)", rows)) == pages - other_language
 
 
 @pytest.mark.parametrize("name", ["commands", "findings"])
@@ -57,7 +57,7 @@ def test_commands_and_options_in_documents_exist() -> None:
             words = line.split("  ")[0].split()
             name = " ".join(words[:2]) if " ".join(words[:2]) in help_texts else words[0]
             assert name in help_texts, f"{page.name}: redkeep {line}"
-            for option in re.findall(r"(?<!\S)--?[a-z][a-z-]*", " ".join(words)):
+            for option in re.findall(r"(?<!\S)--?[a-z][a-z-]*", " ".join(words).split(" -- ")[0]):
                 assert option in help_texts[name], f"{page.name}: redkeep {line}"
             checked += 1
     assert checked > 50
