@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
@@ -27,7 +28,7 @@ FRONT_PAGE = """<!doctype html><meta charset="utf-8"><title>Redkeep</title>
 <a href="en/index.html">English</a> | <a href="zh/index.html">中文</a>
 """
 #: The commands have long comments, and the tables many columns.
-WIDE_CSS = ".md-grid { max-width: 80rem }\n"
+WIDE_CSS = ".md-grid { max-width: 80rem }\n.md-typeset pre > code { white-space: pre-wrap; overflow-wrap: anywhere }\n"
 FENCED = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)(#[^)]*)?\)")
 #: A line of a paragraph, directly followed by a list.
@@ -212,6 +213,27 @@ def faults(site: Path) -> Iterator[str]:
                 yield f"{name} has a broken link: {unquote(link)}"
 
 
+def order_search(manual: Manual, language: str, site: Path) -> None:
+    """Adds the ranks and words of ``search.yaml`` to the index of one language, and puts ``search.js`` in charge."""
+    wishes = yaml.safe_load((manual.root / "docs/search.yaml").read_text("utf-8"))
+    index = json.loads((site / "search.json").read_text("utf-8"))
+    pages = {copy_of(page).removesuffix(".md"): english for english, page in manual.shown[language].items()}
+    words = wishes["words"][language]
+    for section in index["items"]:
+        path, _, anchor = unquote(section["location"]).partition(".html")
+        groups = enumerate(wishes["later"], 1)
+        section["rank"] = max(
+            (n for n, group in groups for each in group if fnmatch(pages[path], each)), default=0
+        )
+        section["words"] = words.pop(path.removeprefix("docs/").removesuffix(".zh") + anchor, "")
+    if words:
+        raise SiteError(f"docs/search.yaml has words for sections that do not exist: {', '.join(words)}")
+    (site / "search.json").write_text(json.dumps(index, ensure_ascii=False), "utf-8")
+    (worker,) = site.glob("assets/javascripts/workers/search.*.js")
+    worker.rename(worker.with_name("engine.js"))
+    shutil.copy(Path(__file__).with_name("search.js"), worker)
+
+
 def build(root: Path, site: Path) -> None:
     manual = Manual(root)
     shutil.rmtree(site, ignore_errors=True)
@@ -229,6 +251,7 @@ def build(root: Path, site: Path) -> None:
                 raise SiteError(done.stdout + done.stderr)
             # The links of this page need the site's address, which is not known.
             (project / "site/404.html").unlink(missing_ok=True)
+            order_search(manual, language, project / "site")
             shutil.copytree(project / "site", site / language)
     (site / "index.html").write_text(FRONT_PAGE, "utf-8")
     if found := list(faults(site)):

@@ -39,9 +39,9 @@ class Browser:
         self._call("Network.enable")
         self._call("Runtime.enable")
 
-    def open(self, url: str) -> None:
+    def open(self, url: str, awaited: str = ".shard") -> None:
         self._call("Page.navigate", url=url)
-        until(lambda: self.evaluate("!!document.querySelector('.shard')"), what="the page")
+        until(lambda: self.evaluate(f"!!document.querySelector('{awaited}')"), what="the page")
 
     def evaluate(self, expression: str) -> Any:
         reply = self._call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)

@@ -14,6 +14,7 @@ PAGES = {
     "README.md": "# Redkeep\n\n[down](docs/down.md#the-host-is-off), [file](docs/shop.yaml)\n",
     "docs/down.md": "# Down\n\n[中文](down.zh.md#主机离线)\n\n## The `host` is off\n\nSteps:\n- [back](../README.md)\n",
     "docs/down.zh.md": "# 故障\n\n[English](down.md)\n\n## 主机离线\n\n| a |\n|---|\n| `b \\| c` |\n",
+    "docs/search.yaml": "later: []\nwords:\n  zh: {down#主机离线: 宕机}\n  en:\n    down: outage\n",
     "docs/shop.yaml": "name: shop\n",
     "notes.txt": "",
 }
@@ -48,8 +49,18 @@ def test_both_languages_are_built_and_link_to_each_other(tmp_path: Path) -> None
         ("README.md", "[a](notes.txt)", "notes.txt. Add that to docs/navigation.yaml"),
         ("README.md", "![a](https://example.com/a.png)", "from another site"),
         ("docs/new.md", "# New", "Add to docs/navigation.yaml: docs/new.md"),
+        ("docs/search.yaml", "    down#gone: lost", "sections that do not exist: down#gone"),
     ],
-    ids=["page", "picture", "anchor", "anchor-in-other-language", "no-page", "other-site", "unlisted"],
+    ids=[
+        "page",
+        "picture",
+        "anchor",
+        "anchor-in-other-language",
+        "no-page",
+        "other-site",
+        "unlisted",
+        "words",
+    ],
 )
 def test_a_fault_fails_the_build(page: str, text: str, error: str, tmp_path: Path) -> None:
     with pytest.raises(SITE["SiteError"], match=error):

@@ -1,0 +1,104 @@
+# The search of `make site`.
+
+# Task pages come first. Each group follows them, and the groups before it. The paths are those of navigation.yaml.
+later:
+  - [docs/*-details.md, docs/glossary.md, docs/limits.md, docs/data.md, docs/scripting.md, docs/spelling.md, docs/compatibility.md,
+     docs/size-examples.md, docs/examples, docs/redkeep.example.yaml, docs/README.md, SECURITY.md, src/redkeep/pages/*]
+  - [docs/commands.md, docs/findings.md, docs/measurements.md]
+  - [CHANGELOG.md, CONTRIBUTING.md, ARCHITECTURE.md, docs/internals.md, bench/*, tests/*]
+
+# Words that readers type, and that a section's heading lacks. They count as part of the heading. A word also matches its
+# beginnings, so give the longest form.
+words:
+  en:
+    down: outage emergency troubleshooting
+    down#a-server-is-stopped: redis crashed, connection refused, certificate expired
+    down#it-waits-and-does-not-start: all servers rebooted, power outage, won't start after reboot
+    down#the-primary-stays-down: master dead, no failover, CLUSTERDOWN, quorum lost, force promote replica
+    down#a-host-is-off: server unreachable, offline, SSH fails
+    down#a-host-is-lost-for-good: replace dead server, expired, deleted, gone
+    down#out-of-memory: full, OOM command not allowed, maxmemory
+    down#the-kernel-kills-the-server: OOM killer, killed
+    down#a-disk-is-full: MISCONF, no space left
+    down#too-many-connections: max number of clients reached, maxclients
+    down#only-the-application-fails: READONLY after failover, cannot connect, connection timeout, WRONGPASS, NOAUTH
+    down#the-data-is-wrong: undo accidental FLUSHALL, FLUSHDB, recover deleted keys
+    down#a-host-was-hacked: server compromised, miner, ransom, break-in, leaked password
+    down#a-server-cannot-load-its-files: corrupted AOF, RDB, repair
+    down#the-network-is-cut: split brain, two masters, two primaries, partition
+    down#a-host-has-a-new-or-older-disk: reinstalled OS, host key changed
+    down#addresses-have-changed: public IP
+    down#redkeep-refuses-a-command: apply interrupted, resume, stuck, locked
+    down#work-from-another-computer: lost laptop, lost YAML file, state, teammate, colleague
+    lost-writes: data loss after failover
+    tutorial: quick start, quickstart, getting started
+    deploy#which-mode: choose Sentinel vs Cluster or standalone
+    deploy#open-the-ports: security group, firewall
+    deploy#addresses: cross-cloud, multi-cloud, two clouds, NAT, private IP
+    deploy#access: allowlist, whitelist, restrict IP
+    backup#set-up-backups: scheduled, daily, automatic, S3, COS, OSS
+    backup#how-long-backups-stay: retention
+    restore#restore-any-second: point in time, FLUSHALL
+    restore#rehearse-a-recovery: verify, test backup restore
+    restore#after-the-loss-of-all-hosts: all servers lost, restore to new servers, disaster recovery
+    alerts: alerts, notifications, DingTalk, WeCom, Feishu, Slack, email, webhook
+    watch: monitoring, dashboard
+    browse: browse, list, scan, redis-cli
+    browse#with-a-graphical-client: GUI, RedisInsight, SSH tunnel
+    applications: connection string, URL, client configuration, show password
+    edits: change configuration, redis.conf, maxmemory, eviction policy, rollback
+    change#add-remove-or-replace-a-host: node, server, replica, scale
+    change#more-shards-and-moving-hash-slots: add shard, scale out, rebalance, resharding
+    change#upgrade: Redis version, rolling, switch to Valkey
+    change#planned-stops-of-a-host: reboot, maintenance, manual failover, switchover
+    change#remove-a-deployment: uninstall, destroy
+    change#replace-passwords-and-certificates: change password, rotate, reset, renew
+    grow#turn-tls-on: enable encryption, SSL
+    cheap-servers#a-replica-is-behind: replication lag, full sync
+    top: latency, high CPU, hot keys, slowlog
+    keys: big keys, usage
+    migrate: migrate, migration, import, managed
+    takeover: adopt existing Redis, take over
+    login: SSH key, bastion, jump host, sudo
+  zh:
+    down: 应急 排障
+    down#节点已停止: 进程挂了 崩溃 证书过期
+    down#节点一直等待不启动: 重启后起不来 全部断电
+    down#主节点一直没有恢复: 主库挂了 宕机 没有自动切换 集群不可用 CLUSTERDOWN
+    down#主机暂时离线: 服务器宕机 SSH 连不上
+    down#主机永久丢失: 服务器到期 欠费 被释放 被回收 替换机器
+    down#内存满了: 内存不足 写满 爆了 OOM
+    down#磁盘满了: 硬盘 写满 空间不足 MISCONF
+    down#只有应用报错: 连不上 连接超时 只读 READONLY
+    down#数据被误删或改错: 误操作 清空 恢复 FLUSHALL
+    down#主机被入侵: 服务器被黑 挖矿 木马 勒索 密码泄露
+    down#节点无法加载数据文件: AOF 损坏 启动失败 修复
+    down#网络分区: 脑裂 双主
+    down#地址变了: 公网 IP 变更 更换
+    down#redkeep-拒绝执行命令: 中断 锁
+    down#换一台电脑操作: 配置文件丢失 电脑丢了 同事
+    lost-writes: 丢数据 数据丢失
+    tutorial: 快速入门 上手
+    deploy#选择模式: 哨兵还是集群
+    deploy#安全组: 开放端口
+    deploy#内网和公网: 跨云部署 外网
+    deploy#密码和权限: IP 白名单
+    deploy#下载太慢: 国内镜像 离线安装
+    backup#配置备份: 定时 自动 COS OSS
+    restore#恢复到任意一秒: 时间点 回档 回滚
+    restore#演练恢复: 验证备份
+    alerts: 报警 通知 钉钉 企业微信 飞书 邮件
+    browse#使用图形客户端: 可视化工具 SSH 隧道
+    applications: 连接地址 客户端配置 查看密码
+    edits: 参数 淘汰策略
+    change#添加移除或替换主机: 扩容 缩容 加节点 下线 从库
+    change#增加分片和迁移哈希槽: 集群扩容
+    change#升级: 版本
+    change#主机计划内停机: 重启服务器 维护 手动主从切换
+    change#删除部署: 卸载
+    change#更换密码和证书: 修改密码 改密码 重置 轮换
+    cheap-servers#副本有延迟: 主从同步 从库 全量同步
+    top: 变慢 卡顿 延迟 慢查询 热 key CPU
+    keys: 大 key 大键
+    migrate: 云数据库 导入
+    login: 跳板机 堡垒机
