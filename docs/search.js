@@ -2,13 +2,16 @@
 // each query on to it, and sorts the results by the `rank` that buildsite.py gives each section.
 
 const SETUP = 0, QUERY = 2, RESULT = 3, FAILED = 4; // the types of Zensical's messages
-const MAX_RESULTS = 100;
+const MAX_RESULTS = 200;
+const MAX_SIMILAR = 3;
 const MAX_WORDS = 8;
 
 const engine = new Worker("engine.js");
 let sections = [];
 let newest;
 let queue = Promise.resolve();
+
+const rank = (item) => sections[item.id].rank;
 
 function ask(message) {
   return new Promise((resolve, reject) => {
@@ -29,38 +32,45 @@ async function find(query) {
   return result;
 }
 
-// The engine needs every word. If no task page has them all, the results without one of the words are added, the most
-// specific of these queries first.
-async function withFewerWords(query) {
-  const parts = new Intl.Segmenter("zh", { granularity: "word" }).segment(query.input);
-  const words = [...parts].filter((part) => part.isWordLike).map((part) => part.segment);
-  const lists = [];
-  if (words.length > 1 && words.length <= MAX_WORDS) {
-    for (const omitted of words) {
-      lists.push((await find({ ...query, input: words.filter((word) => word !== omitted).join(" ") })).items);
-    }
+function wordsOf(text) {
+  const parts = new Intl.Segmenter("zh", { granularity: "word" }).segment(text.toLowerCase());
+  return [...parts].filter((part) => part.isWordLike).map((part) => part.segment);
+}
+
+// Within a rank, the heading with most of the words comes first, and a page's title counts for more than a section's.
+function sorted(items, words) {
+  const score = ({ id }) => {
+    const found = words.filter((word) => sections[id].heading.some((each) => each.startsWith(word)));
+    return found.join("").length + (found.length && sections[id].level === 1 ? 0.5 : 0);
+  };
+  return items.sort((a, b) => rank(a) - rank(b) || score(b) - score(a));
+}
+
+// The engine needs every word. Returns the sections of task pages that lack one of them.
+async function similar(query, words) {
+  const found = new Map();
+  for (const omitted of words.length > 1 && words.length <= MAX_WORDS ? words : []) {
+    const { items } = await find({ ...query, input: words.filter((word) => word !== omitted).join(" ") });
+    items.filter((item) => rank(item) === 0).forEach((item) => found.set(item.id, item));
   }
-  return lists.sort((a, b) => a.length - b.length).flat();
+  return sorted([...found.values()], words).slice(0, MAX_SIMILAR);
 }
 
 async function search(query) {
-  const rank = (item) => sections[item.id].rank;
-  const ranked = (items) => items.sort((a, b) => rank(a) - rank(b));
+  const words = typeof query.input === "string" ? wordsOf(query.input) : [];
   const result = await find(query);
-  let items = ranked(result.items);
-  if (typeof query.input === "string" && Intl.Segmenter && !items.some((item) => rank(item) === 0)) {
-    const similar = ranked(await withFewerWords(query));
-    // A name, such as that of a finding or a key, is looked up exactly.
-    items = /^[!-~]+$/.test(query.input) ? [...items, ...similar] : ranked([...items, ...similar]);
+  let items = sorted(result.items, words);
+  if (!items.some((item) => rank(item) === 0)) {
+    items = [...(await similar(query, words)), ...items];
   }
-  items = items.filter((item, at) => items.findIndex((other) => other.id === item.id) === at).slice(0, MAX_RESULTS);
+  items = items.slice(0, MAX_RESULTS);
   return { type: RESULT, data: { ...result, items, pagination: { total: items.length } } };
 }
 
 async function answer(message) {
   if (message.type === SETUP) {
-    sections = message.data.items;
-    const items = sections.map((section) => ({ ...section, title: `${section.title} ${section.words}` }));
+    const items = message.data.items.map((section) => ({ ...section, title: `${section.title} ${section.words}` }));
+    sections = items.map((section) => ({ ...section, heading: wordsOf(section.title) }));
     postMessage(await ask({ type: SETUP, data: { ...message.data, items } }));
   } else if (message === newest) {
     postMessage(await search(message.data));

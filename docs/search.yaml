@@ -11,7 +11,7 @@ later:
 # beginnings, so give the longest form.
 words:
   en:
-    down: outage emergency troubleshooting
+    down: redis outage emergency troubleshooting
     down#a-server-is-stopped: redis crashed, connection refused, certificate expired
     down#it-waits-and-does-not-start: all servers rebooted, power outage, won't start after reboot
     down#the-primary-stays-down: master dead, no failover, CLUSTERDOWN, quorum lost, force promote replica
@@ -36,6 +36,7 @@ words:
     deploy#open-the-ports: security group, firewall
     deploy#addresses: cross-cloud, multi-cloud, two clouds, NAT, private IP
     deploy#access: allowlist, whitelist, restrict IP
+    backup: backups
     backup#set-up-backups: scheduled, daily, automatic, S3, COS, OSS
     backup#how-long-backups-stay: retention
     restore#restore-any-second: point in time, FLUSHALL
