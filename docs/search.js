@@ -3,15 +3,13 @@
 
 const SETUP = 0, QUERY = 2, RESULT = 3, FAILED = 4; // the types of Zensical's messages
 const MAX_RESULTS = 200;
-const MAX_SIMILAR = 3;
-const MAX_WORDS = 8;
+const MAX_SIMILAR = 5;
+const MAX_WORDS = 40;
 
 const engine = new Worker("engine.js");
 let sections = [];
 let newest;
 let queue = Promise.resolve();
-
-const rank = (item) => sections[item.id].rank;
 
 function ask(message) {
   return new Promise((resolve, reject) => {
@@ -37,40 +35,38 @@ function wordsOf(text) {
   return [...parts].filter((part) => part.isWordLike).map((part) => part.segment);
 }
 
-// Within a rank, the heading with most of the words comes first, and a page's title counts for more than a section's.
-function sorted(items, words) {
-  const score = ({ id }) => {
-    const found = words.filter((word) => sections[id].heading.some((each) => each.startsWith(word)));
-    return found.join("").length + (found.length && sections[id].level === 1 ? 0.5 : 0);
-  };
-  return items.sort((a, b) => rank(a) - rank(b) || score(b) - score(a));
-}
-
-// The engine needs every word. Returns the sections of task pages that lack one of them.
-async function similar(query, words) {
-  const found = new Map();
-  for (const omitted of words.length > 1 && words.length <= MAX_WORDS ? words : []) {
-    const { items } = await find({ ...query, input: words.filter((word) => word !== omitted).join(" ") });
-    items.filter((item) => rank(item) === 0).forEach((item) => found.set(item.id, item));
+// Returns each section's score. A rare word counts for more than a common one, and a heading for more than the text.
+function scoresOf(words) {
+  const scores = sections.map(() => 0);
+  for (const word of [...new Set(words)].slice(0, MAX_WORDS)) {
+    const has = (text) => text.includes(` ${word}`);
+    const weights = sections.map(({ heading, text, level }) => (has(heading) ? (level === 1 ? 2.2 : 2) : +has(text)));
+    const rarity = Math.log(sections.length / (1 + weights.filter(Boolean).length));
+    weights.forEach((weight, id) => (scores[id] += weight * rarity));
   }
-  return sorted([...found.values()], words).slice(0, MAX_SIMILAR);
+  return scores;
 }
 
 async function search(query) {
-  const words = typeof query.input === "string" ? wordsOf(query.input) : [];
+  const scores = scoresOf(typeof query.input === "string" ? wordsOf(query.input) : []);
+  const order = (a, b) => sections[a.id].rank - sections[b.id].rank || scores[b.id] - scores[a.id];
   const result = await find(query);
-  let items = sorted(result.items, words);
-  if (!items.some((item) => rank(item) === 0)) {
-    items = [...(await similar(query, words)), ...items];
-  }
-  items = items.slice(0, MAX_RESULTS);
+  // The engine needs every word, so it finds nothing for a question or a pasted error. Add the best sections anyway.
+  const similar = sections
+    .map((_, id) => ({ id, matches: [] }))
+    .filter(({ id }) => scores[id] > 0 && sections[id].rank < 2)
+    .sort((a, b) => scores[b.id] - scores[a.id])
+    .slice(0, MAX_SIMILAR)
+    .filter(({ id }) => !result.items.some((item) => item.id === id));
+  const items = [...result.items, ...similar].sort(order).slice(0, MAX_RESULTS);
   return { type: RESULT, data: { ...result, items, pagination: { total: items.length } } };
 }
 
 async function answer(message) {
   if (message.type === SETUP) {
     const items = message.data.items.map((section) => ({ ...section, title: `${section.title} ${section.words}` }));
-    sections = items.map((section) => ({ ...section, heading: wordsOf(section.title) }));
+    const spaced = (html) => ` ${wordsOf(html.replace(/<[^>]*>/g, " ")).join(" ")}`;
+    sections = items.map(({ rank, level, title, text }) => ({ rank, level, heading: spaced(title), text: spaced(text) }));
     postMessage(await ask({ type: SETUP, data: { ...message.data, items } }));
   } else if (message === newest) {
     postMessage(await search(message.data));

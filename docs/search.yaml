@@ -12,32 +12,35 @@ later:
 words:
   en:
     down: redis outage emergency troubleshooting
-    down#a-server-is-stopped: redis crashed, connection refused, certificate expired
+    down#a-server-is-stopped: redis crashed, connection refused, certificate expired, start request repeated too quickly
     down#it-waits-and-does-not-start: all servers rebooted, power outage, won't start after reboot
-    down#the-primary-stays-down: master dead, no failover, CLUSTERDOWN, quorum lost, force promote replica
+    down#the-primary-stays-down: master dead, no failover, CLUSTERDOWN, quorum lost, force promote replica, Sentinel failover not working, sdown, no-good-slave
     down#a-host-is-off: server unreachable, offline, SSH fails
     down#a-host-is-lost-for-good: replace dead server, expired, deleted, gone
     down#out-of-memory: full, OOM command not allowed, maxmemory
     down#the-kernel-kills-the-server: OOM killer, killed
     down#a-disk-is-full: MISCONF, no space left
     down#too-many-connections: max number of clients reached, maxclients
-    down#only-the-application-fails: READONLY after failover, cannot connect, connection timeout, WRONGPASS, NOAUTH
-    down#the-data-is-wrong: undo accidental FLUSHALL, FLUSHDB, recover deleted keys
+    down#only-the-application-fails: READONLY after failover, read only replica, cannot connect, connection timeout, WRONGPASS, NOAUTH
+    down#the-data-is-wrong: undo accidental FLUSHALL, FLUSHDB, recover deleted keys, get data back
     down#a-host-was-hacked: server compromised, miner, ransom, break-in, leaked password
-    down#a-server-cannot-load-its-files: corrupted AOF, RDB, repair
+    down#a-server-cannot-load-its-files: corrupted AOF, RDB, repair, Bad file format, Short read, error loading DB
     down#the-network-is-cut: split brain, two masters, two primaries, partition
     down#a-host-has-a-new-or-older-disk: reinstalled OS, host key changed
     down#addresses-have-changed: public IP
     down#redkeep-refuses-a-command: apply interrupted, resume, stuck, locked
     down#work-from-another-computer: lost laptop, lost YAML file, state, teammate, colleague
+    down#something-was-changed-by-hand: Permission denied, drift
+    scripting#exit-statuses: exit codes
     lost-writes: data loss after failover
     tutorial: quick start, quickstart, getting started
     deploy#which-mode: choose Sentinel vs Cluster or standalone
+    deploy#read-the-plan: dry run, preview changes, diff
     deploy#open-the-ports: security group, firewall
     deploy#addresses: cross-cloud, multi-cloud, two clouds, NAT, private IP
     deploy#access: allowlist, whitelist, restrict IP
     backup: backups
-    backup#set-up-backups: scheduled, daily, automatic, S3, COS, OSS
+    backup#set-up-backups: scheduled, daily, nightly, automatic, S3, COS, OSS
     backup#how-long-backups-stay: retention
     restore#restore-any-second: point in time, FLUSHALL
     restore#rehearse-a-recovery: verify, test backup restore
@@ -45,20 +48,20 @@ words:
     alerts: alerts, notifications, DingTalk, WeCom, Feishu, Slack, email, webhook
     watch: monitoring, dashboard
     browse: browse, list, scan, redis-cli
-    browse#with-a-graphical-client: GUI, RedisInsight, SSH tunnel
+    browse#with-a-graphical-client: GUI, RedisInsight, AnotherRedisDesktopManager, SSH tunnel
     applications: connection string, URL, client configuration, show password
     edits: change configuration, redis.conf, maxmemory, eviction policy, rollback
-    change#add-remove-or-replace-a-host: node, server, replica, scale
+    change#add-remove-or-replace-a-host: node, server, replica, scale, larger, bigger, move
     change#more-shards-and-moving-hash-slots: add shard, scale out, rebalance, resharding
     change#upgrade: Redis version, rolling, switch to Valkey
     change#planned-stops-of-a-host: reboot, maintenance, manual failover, switchover
     change#remove-a-deployment: uninstall, destroy
     change#replace-passwords-and-certificates: change password, rotate, reset, renew
     grow#turn-tls-on: enable encryption, SSL
-    cheap-servers#a-replica-is-behind: replication lag, full sync
+    cheap-servers#a-replica-is-behind: replication lag, full sync, slave
     top: latency, high CPU, hot keys, slowlog
     keys: big keys, usage
-    migrate: migrate, migration, import, managed
+    migrate: migrate, migration, import, managed, existing Redis data
     takeover: adopt existing Redis, take over
     login: SSH key, bastion, jump host, sudo
   zh:
@@ -81,6 +84,7 @@ words:
     lost-writes: 丢数据 数据丢失
     tutorial: 快速入门 上手
     deploy#选择模式: 哨兵还是集群
+    deploy#看懂计划: 预览 试运行 dry run
     deploy#安全组: 开放端口
     deploy#内网和公网: 跨云部署 外网
     deploy#密码和权限: IP 白名单
@@ -89,7 +93,7 @@ words:
     restore#恢复到任意一秒: 时间点 回档 回滚
     restore#演练恢复: 验证备份
     alerts: 报警 通知 钉钉 企业微信 飞书 邮件
-    browse#使用图形客户端: 可视化工具 SSH 隧道
+    browse#使用图形客户端: 可视化工具 SSH 隧道 RedisInsight AnotherRedisDesktopManager
     applications: 连接地址 客户端配置 查看密码
     edits: 参数 淘汰策略
     change#添加移除或替换主机: 扩容 缩容 加节点 下线 从库

@@ -19,6 +19,7 @@ FIRST = {
     ("en", "change password"): "change.html#replace-passwords-and-certificates",
     ("en", "out of memory"): "down.html#out-of-memory",
     ("en", "disk full tonight"): "down.html#a-disk-is-full",
+    ("en", "Short read or OOM loading DB. Unrecoverable error"): "down.html#a-server-cannot-load-its-files",
     ("zh", "内存满了"): "down.zh.html#内存满了",
     ("zh", "改密码"): "change.zh.html#更换密码和证书",
 }
