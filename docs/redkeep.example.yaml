@@ -102,10 +102,10 @@ backup:
   every: 1h                       # 10m to 7d; new writes are stored each minute. Default: only redkeep backup now
   keep: {hourly: 24, daily: 7, weekly: 5}   # keep the newest backup of each of the last 24 hours, 7 days and 5 weeks
 
-# Where redkeep watch sends messages when clients cannot write (docs/watch.md): variables that hold Apprise URLs.
+# Where the hosts or redkeep watch send messages (docs/alerts.md): variables that hold Apprise URLs.
 alerts:
   to: [{env: SHOP_ALERTS}]
-  heartbeat: {env: SHOP_HEARTBEAT}   # URL of a monitoring service, requested every minute while the watch runs
+  heartbeat: {env: SHOP_HEARTBEAT}   # URL of a monitoring service, requested every minute by the hosts or the watch
   language: en                       # en | zh
   from: hosts                        # the hosts send alerts themselves. Default: only redkeep watch sends them
 
