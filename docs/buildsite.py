@@ -29,6 +29,13 @@ FRONT_PAGE = """<!doctype html><meta charset="utf-8"><title>Redkeep</title>
 """
 #: The commands have long comments, and the tables many columns.
 WIDE_CSS = ".md-grid { max-width: 80rem }\n.md-typeset pre > code { white-space: pre-wrap; overflow-wrap: anywhere }\n"
+#: The pages of ``redkeep explain`` are written for any Redis.
+EXPLAIN_NOTES = {
+    "en": "> If Redkeep operates these servers, `redkeep check` prints the fix for them. Use `redkeep cli` in place of "
+    "`redis-cli`. In place of `CONFIG SET`, [edit the deployment file](../../../../docs/edits.md).",
+    "zh": "> 节点由 Redkeep 管理时，`redkeep check` 会给出对应的修复办法。请用 `redkeep cli` 代替 `redis-cli`，"
+    "用[修改部署文件](../../../../docs/edits.zh.md)代替 `CONFIG SET`。",
+}
 FENCED = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)(#[^)]*)?\)")
 #: A line of a paragraph, directly followed by a list.
@@ -93,6 +100,8 @@ class Manual:
             return text
         # Above the title, the link to the other language would be a search result of its own.
         text = re.sub(r"\A(.*中文.*\n\n)(# .*\n\n)", r"\2\1", path.read_text("utf-8"))
+        if "/pages/" in page and "CONFIG SET" in text:
+            text = text.replace("\n## ", f"\n{EXPLAIN_NOTES[language]}\n\n## ", 1)
         parts = FENCED.split(text)
         parts[::2] = [
             RELATIVE_LINK.sub(lambda link: self._link(link, page, language, folder), as_python_markdown(part))

@@ -23,7 +23,7 @@ words:
     down#too-many-connections: max number of clients reached, maxclients
     down#only-the-application-fails: READONLY after failover, read only replica, cannot connect, connection timeout, WRONGPASS, NOAUTH
     down#the-data-is-wrong: undo accidental FLUSHALL, FLUSHDB, recover deleted keys, get data back
-    down#a-host-was-hacked: server compromised, miner, ransom, break-in, leaked password
+    down#a-host-was-hacked: server compromised, miner, ransom, break-in
     down#a-server-cannot-load-its-files: corrupted AOF, RDB, repair, Bad file format, Short read, error loading DB
     down#the-network-is-cut: split brain, two masters, two primaries, partition
     down#a-host-has-a-new-or-older-disk: reinstalled OS, host key changed
@@ -34,6 +34,11 @@ words:
     scripting#exit-statuses: exit codes
     lost-writes: data loss after failover
     tutorial: quick start, quickstart, getting started
+    deploy#the-smallest-file: minimal example YAML
+    restore#import-a-file: dump.rdb, RDB, AOF
+    restore#restore-to-another-place: export, download, copy to staging
+    edits#undo-an-edit: rollback, revert
+    cheap-servers#a-replica-syncs-again-and-again: resyncing, full sync loop
     deploy#which-mode: choose Sentinel vs Cluster or standalone
     deploy#read-the-plan: dry run, preview changes, diff
     deploy#open-the-ports: security group, firewall
@@ -50,7 +55,7 @@ words:
     browse: browse, list, scan, redis-cli
     browse#with-a-graphical-client: GUI, RedisInsight, AnotherRedisDesktopManager, SSH tunnel
     applications: connection string, URL, client configuration, show password
-    edits: change configuration, redis.conf, maxmemory, eviction policy, rollback
+    edits: change configuration, redis.conf, maxmemory, eviction policy
     change#add-remove-or-replace-a-host: node, server, replica, scale, larger, bigger, move
     change#more-shards-and-moving-hash-slots: add shard, scale out, rebalance, resharding
     change#upgrade: Redis version, rolling, switch to Valkey
@@ -63,19 +68,19 @@ words:
     keys: big keys, usage
     migrate: migrate, migration, import, managed, existing Redis data
     takeover: adopt existing Redis, take over
-    login: SSH key, bastion, jump host, sudo
+    login: SSH key, pem, user, port, bastion, jump host, sudo
   zh:
     down: 应急 排障
     down#节点已停止: 进程挂了 崩溃 证书过期
     down#节点一直等待不启动: 重启后起不来 全部断电
-    down#主节点一直没有恢复: 主库挂了 宕机 没有自动切换 集群不可用 CLUSTERDOWN
+    down#主节点一直没有恢复: 主库挂了 两台 宕机 没有自动切换 集群不可用 CLUSTERDOWN
     down#主机暂时离线: 服务器宕机 SSH 连不上
     down#主机永久丢失: 服务器到期 欠费 被释放 被回收 替换机器
     down#内存满了: 内存不足 写满 爆了 OOM
     down#磁盘满了: 硬盘 写满 空间不足 MISCONF
     down#只有应用报错: 连不上 连接超时 只读 READONLY
     down#数据被误删或改错: 误操作 清空 恢复 FLUSHALL
-    down#主机被入侵: 服务器被黑 挖矿 木马 勒索 密码泄露
+    down#主机被入侵: 服务器被黑 挖矿 木马 勒索
     down#节点无法加载数据文件: AOF 损坏 启动失败 修复
     down#网络分区: 脑裂 双主
     down#地址变了: 公网 IP 变更 更换
@@ -83,6 +88,10 @@ words:
     down#换一台电脑操作: 配置文件丢失 电脑丢了 同事
     lost-writes: 丢数据 数据丢失
     tutorial: 快速入门 上手
+    deploy#最简单的部署文件: 配置示例 YAML
+    restore#导入文件: dump.rdb RDB AOF
+    restore#恢复到别处: 导出 下载 测试环境
+    edits#撤销修改: 回滚配置
     deploy#选择模式: 哨兵还是集群
     deploy#看懂计划: 预览 试运行 dry run
     deploy#安全组: 开放端口

@@ -139,6 +139,10 @@ def test_backup(site_of, tmp_path):
             assert get(run, "cart:7") == "tea", line
         run("backup", "now").ok()
         page.type("restore --(keys|into|out|follow).*")
+        run("cli", "del", "cart:7").ok()
+        page.examples["dump.rdb"] = "carts.rdb"
+        page.type("rescue redis .*")
+        assert get(run, "cart:7") == "tea"
         run(*page.take("restore --cancel")[0]).error(2, "the hosts run no restore")
         assert get(run, "old:cart:7") == get(run, "cart:7", "-f", "staging.yaml") == "tea"
 

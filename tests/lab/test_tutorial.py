@@ -48,6 +48,6 @@ def test_tutorial(page, language, fresh_lab, root, tmp_path):
                 assert run("cli", "dbsize").ok().stdout == "4\n"
             elif command:
                 if command.startswith("kept show"):
-                    eventually(lambda: typed("status", "redkeep kept show"))
+                    eventually(lambda: typed("status", "redkeep kept"))
                 typed(command, shown)
     assert lab.exec("a12", "pgrep redis-server", check=False).stdout == ""
