@@ -96,6 +96,7 @@ def test_stopped_server_and_failed_primary(deploy):
 def test_writes_that_only_the_old_primary_had(deploy):
     site = deploy(1, AOF)
     primary, replica = site.servers
+    assert follow(site, "Recent writes are missing", skip="restore").count("look again in a minute") == 2
     with site.admin(primary) as admin:  # keep the replica away, as a network cut would
         admin.execute_command(
             "ACL", "SETUSER", site.admin(replica).config_get("masteruser")["masteruser"], "off"

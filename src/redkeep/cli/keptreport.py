@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 _BEFORE_RESTORE = tr("This copy is from before a restore, which has replaced its keys on purpose.")
 
+_NOT_YET = tr("If a former primary has only just returned, look again in a minute.")
+
 
 def losses_text(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> str:
     """Returns a paragraph to append to other text. Empty if there are no copies."""
@@ -44,7 +46,7 @@ def listing_text(listing: Listing) -> str:
     elif listing.unreachable:
         parts.append(tr("No reachable host has a record of missing writes."))
     else:
-        parts.append(tr("No host has a record of missing writes."))
+        parts += [tr("No host has a record of missing writes."), _NOT_YET]
     return "\n\n".join([*parts, *_unreachable(listing.unreachable)])
 
 
@@ -177,7 +179,7 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
                 tr("To end the notice and delete the old files"), Run("kept dismiss", *target).conditional
             )
         )
-    parts = parts or [tr("There is no kept copy with writes that may be missing.")]
+    parts = parts or [tr("There is no kept copy with writes that may be missing."), _NOT_YET]
     return "\n\n".join(filter(None, [*parts, *_unreachable(result.unreachable), "\n".join(steps)]))
 
 
