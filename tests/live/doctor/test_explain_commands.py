@@ -66,7 +66,7 @@ def test_servers_accept_the_read_only_commands(binary: Binary, tmp_path: Path) -
         assert len(queries) > 60
         values = {"NAME": "shop", "NODE_ID": my_id(node), "SLOT": "1"}
         for line in sorted(queries):
-            command = re.sub(r"\b(REPLICA|PRIMARY|ANNOUNCED)\b", "HOST", line)
+            command = re.sub(r"\b(REPLICA|PRIMARY|ANNOUNCED)\b", "HOST", line.replace("-h NAME", "-h HOST"))
             command = re.sub(r" (NAME|NODE_ID|SLOT)\b", lambda word: f" {values[word[1]]}", command)
             run_on(sentinel if "26379" in line else node, [command])
 
