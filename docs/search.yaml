@@ -55,6 +55,7 @@ words:
     browse: browse, list, scan, redis-cli
     browse#with-a-graphical-client: GUI, RedisInsight, AnotherRedisDesktopManager, SSH tunnel
     applications: connection string, URL, client configuration, show password
+    accounts: read-only user, ACL, permissions
     edits: change configuration, redis.conf, maxmemory, eviction policy
     change#add-remove-or-replace-a-host: node, server, replica, scale, larger, bigger, move
     change#more-shards-and-moving-hash-slots: add shard, scale out, rebalance, resharding
@@ -104,6 +105,7 @@ words:
     alerts: 报警 通知 钉钉 企业微信 飞书 邮件
     browse#使用图形客户端: 可视化工具 SSH 隧道 RedisInsight AnotherRedisDesktopManager
     applications: 连接地址 客户端配置 查看密码
+    accounts: 只读用户 权限 ACL
     edits: 参数 淘汰策略
     change#添加移除或替换主机: 扩容 缩容 加节点 下线 从库
     change#增加分片和迁移哈希槽: 集群扩容
