@@ -39,7 +39,8 @@ function wordsOf(text) {
 function scoresOf(words) {
   const scores = sections.map(() => 0);
   for (const word of [...new Set(words)].slice(0, MAX_WORDS)) {
-    const has = (text) => text.includes(` ${word}`);
+    const wanted = /^\w\w?$/.test(word) ? ` ${word} ` : ` ${word}`; // "my" must not find MySQL
+    const has = (text) => text.includes(wanted);
     const weights = sections.map(({ heading, text, level }) => (has(heading) ? (level === 1 ? 2.2 : 2) : +has(text)));
     const rarity = Math.log(sections.length / (1 + weights.filter(Boolean).length));
     weights.forEach((weight, id) => (scores[id] += weight * rarity));
@@ -65,7 +66,7 @@ async function search(query) {
 async function answer(message) {
   if (message.type === SETUP) {
     const items = message.data.items.map((section) => ({ ...section, title: `${section.title} ${section.words}` }));
-    const spaced = (html) => ` ${wordsOf(html.replace(/<[^>]*>/g, " ")).join(" ")}`;
+    const spaced = (html) => ` ${wordsOf(html.replace(/<[^>]*>/g, " ")).join(" ")} `;
     sections = items.map(({ rank, level, title, text }) => ({ rank, level, heading: spaced(title), text: spaced(text) }));
     postMessage(await ask({ type: SETUP, data: { ...message.data, items } }));
   } else if (message === newest) {
