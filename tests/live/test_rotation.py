@@ -145,6 +145,7 @@ def test_plan_has_work_between_two_phases_of_a_rotation(pair: Site) -> None:
     text = pair.run("plan").ok().text
     assert "nothing to do" not in text
     assert "To do it: redkeep apply" in text
+    pair.apply()  # the next test needs a deployment without a rotation
 
 
 def test_request_after_an_interrupted_rotation_is_not_dropped(pair: Site) -> None:
