@@ -276,7 +276,7 @@ def run(arguments: list[str]) -> int:
         options = {option for param in context.command.params for option in param.opts} if context else set()
         if "--account" in options and getattr(getattr(error, "param", None), "name", "") == "user":
             hint = tr("for an account of the deployment file: {command} --account NAME", command=command)
-        if command == "redkeep cli" and hasattr(error, "possibilities"):  # an unknown option
+        if context and context.info_name == "cli" and hasattr(error, "possibilities"):  # an unknown option
             hint = tr("if it is meant for redis-cli, put -- before it, as in: redkeep cli -- --scan")
         raise CommandLineError(
             recognized(error.format_message().replace("\n\t", " ").rstrip(".")),
