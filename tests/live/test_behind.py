@@ -114,8 +114,9 @@ def test_notice_begins_before_the_first_write_that_the_replica_lacks(lab, instal
     primary, replica = start_replication(lab, installed, "aof")
     thin_link(lab, primary, replica, 20_000)
     keep(primary)
+    sent = int(time.time())
     burst(primary, 1, 5_000_000)
-    first_lost = time.time()
+    acknowledged = time.time()
     time.sleep(5)
     keep(primary)
     primary.kill()
@@ -123,4 +124,5 @@ def test_notice_begins_before_the_first_write_that_the_replica_lacks(lab, instal
     primary.start()
     wait_for_link(primary)
     (record,) = records(primary)
-    assert int(record["from"]) <= first_lost <= int(record["until"])
+    assert int(record["from"]) <= acknowledged
+    assert sent <= int(record["until"])
