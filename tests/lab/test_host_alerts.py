@@ -121,3 +121,21 @@ def test_a_running_watch_and_the_hosts_do_not_both_send(fresh_lab, tmp_path):
         lab.exec("a11", f"systemctl kill -s CONT {unit(6379)}")
         (recovery,) = shop.look()
         assert recovery.startswith("shop: recovered. Writes to the primary work again")
+
+
+def test_an_apply_without_steps_restores_what_a_host_needs_to_send(fresh_lab, tmp_path):
+    lab = fresh_lab(["a11"])
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: standalone\nengine: {{flavor: redis, source: package}}\n{ALERTS}")
+        site.run("apply", "--yes", env=shop.urls).ok()
+        for damage in (
+            f"echo 'exit 1' >{BASE}/alerts/python",
+            "rm /opt/redkeep/*/apprise/__init__.py",
+            f"rm {BASE}/alerts/recipients",
+        ):
+            lab.exec("a11", damage)
+            site.run("apply", "--yes", env=shop.urls).ok()
+            shop.news()
+            site.run("watch", "--test").ok()
+            assert [text.splitlines()[0] for text in shop.news()] == ["shop: test message from a11"], damage
