@@ -153,10 +153,15 @@ def test_kept_history_has_known_steps(file: Path) -> None:
         assert set(step.options) == set(KINDS[step.name].choices), step
 
 
+#: All faults of one mode take longer than the budget of a part of ``make test-all``.
+SHARES = 5
+
+
 @pytest.mark.live
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("share", range(SHARES))
 @pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
-def test_each_fault_has_one_first_advice(mode: str, tmp_path: Path) -> None:
+def test_each_fault_has_one_first_advice(mode: str, share: int, tmp_path: Path) -> None:
     setup = f"place=lab mode={mode} system=bookworm engine=redis-package hosts=3 clouds=1 clients=public failover=3000"
     setup += (
         " backup=scheduled tls=false"
@@ -169,6 +174,8 @@ def test_each_fault_has_one_first_advice(mode: str, tmp_path: Path) -> None:
         for kind in KINDS.values()
         if kind.group == "fault" and kind.fits(start.setup)
     ]
-    steps = [step for fault in faults for step in (fault, Step("compare-advice"), Step("settle"))]
+    steps = [
+        step for fault in faults[share::SHARES] for step in (fault, Step("compare-advice"), Step("settle"))
+    ]
     (file := tmp_path / f"advice-{mode}.history").write_text(str(History(start.setup, tuple(steps))))
     test_kept_history(file, tmp_path)
