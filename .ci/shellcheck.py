@@ -31,29 +31,26 @@ def programs() -> dict[str, Path]:
     }
 
 
-def origins(file: Path, *, modules: bool) -> list[str]:
+def origins(file: Path, included: set[Path]) -> list[str]:
     """Returns FILE:LINE for each line of the joined program."""
-    found, is_kept = [], True
-    marks = {"#if modules": modules, "#else": not modules, "#end": True}
+    if file in included:
+        return []
+    included.add(file)
+    found = []
     for number, line in enumerate(file.read_text("utf-8").split("\n")[:-1], 1):
-        is_kept = marks.get(line, is_kept)
-        if line in marks or not is_kept:
-            continue
         include = INCLUDE.match(line)
-        found += origins(FOLDER / include[1], modules=modules) if include else [f"{file}:{number}"]
+        found += origins(FOLDER / include[1], included) if include else [f"{file}:{number}"]
     return found
 
 
-def problems(name: str, file: Path, *, modules: bool = False) -> list[str]:
-    text = hostscripts.script(name, modules=modules)
-    if modules and text == hostscripts.script(name):
-        return []
+def problems(name: str, file: Path) -> list[str]:
+    text = hostscripts.script(name)
     shellcheck = shutil.which("shellcheck", path=Path(sys.executable).parent) or "shellcheck"
     # A program that does not name its shell may be given to any sh.
     names_shell = text.startswith("#!") or re.search(r"^# shellcheck .*shell=", text, re.MULTILINE)
     command = [shellcheck, "--norc", "--format=json1", *([] if names_shell else ["--shell=sh"]), "-"]
     result = subprocess.run(command, input=text, stdout=subprocess.PIPE, encoding="utf-8", check=False)
-    lines = origins(file, modules=modules)
+    lines = origins(file, set())
     if text.startswith("#!"):  # script() has added the line that sets the locale
         lines.insert(text.split("\n").index("export LC_ALL=C"), f"{file}:1")
     return [
@@ -69,12 +66,7 @@ def main() -> int:
     if unknown := [name for name in sys.argv[1:] or exempt if name not in known]:
         print(f"No such program: {', '.join(unknown)}. Check {EXEMPT.name}. Programs: {', '.join(known)}")
         return 2
-    found = [
-        problem
-        for name in names
-        for modules in (False, True)
-        for problem in problems(name, known[name], modules=modules)
-    ]
+    found = [problem for name in names for problem in problems(name, known[name])]
     print(*found, f"shellcheck: {len(names)} programs, {len(found)} problems", sep="\n")
     return 1 if found else 0
 

@@ -10,7 +10,10 @@ from redkeep.hostscripts import script
 
 
 def call(program, code, *arguments, folder: Path, **variables):
-    """Runs ``code`` in ``folder`` after loading ``program``. Returns its exit status and output."""
+    """Runs ``code`` in ``folder`` after loading ``program``. Returns its exit status and output.
+
+    The variable REDKEEP_TEST_NOW sets the scripts' clock (``hostscripts/lib/clock.sh``).
+    """
     file = folder.parent / f"{folder.name}.sh"
     file.write_text(script(program))
     settings = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in variables.items())

@@ -23,12 +23,10 @@ from redkeep.state.secrets.passwords import BACKUP
 _PACKING = Path(__file__).with_name("packing.py")
 
 
-def program_files(layout: Layout, state: State) -> tuple[RemoteFile, ...]:
+def program_files(layout: Layout) -> tuple[RemoteFile, ...]:
     return (
         RemoteFile(f"{layout.base}/bin/packing.py", _PACKING.read_bytes(), 0o644),
-        RemoteFile(
-            script_path(layout), script("backup", modules=bool(state.desired.modules)).encode(), 0o755
-        ),
+        RemoteFile(script_path(layout), script("backup").encode(), 0o755),
     )
 
 
@@ -67,7 +65,7 @@ def wanted_files(deployment: Session, state: State, host: str, owner: Owner, rcl
     """Returns all files but that of the access keys."""
     return [
         RemoteFile(deployment.layout.backup_owner, owner.to_json(), 0o600),
-        *program_files(deployment.layout, state),
+        *program_files(deployment.layout),
         settings_file(deployment, state, host, owner, rclone),
         *timer_files(deployment, state, host),
     ]

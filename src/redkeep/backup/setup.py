@@ -82,7 +82,7 @@ async def renew_for_modules(deployment: Session, state: State) -> None:
     async def renew(name: str) -> None:
         host = deployment.fleet.hosts[name]
         with contextlib.suppress(RedkeepError):  # ``set_up`` tries again, and reports it
-            await host.write(await differing(host, program_files(deployment.layout, state)))
+            await host.write(await differing(host, program_files(deployment.layout)))
 
     if state.desired.modules:
         facts, settings = state.observed.facts, deployment.layout.backup_settings

@@ -7,7 +7,7 @@
 - ``outdated.sh`` keeps servers that have missed a restore from being promoted.
 - ``supervise.sh`` replaces systemd where there is none.
 - ``salvage.sh`` makes damaged data files loadable.
-- ``aof/`` finds failed writes, holes and torn transactions in an append-only file.
+- ``aof/`` has the layout of an append-only file, and finds failed writes, holes and torn transactions in it.
 - ``alerts/`` looks for trouble every minute, if the hosts send alerts.
 - ``socketrelay.sh`` reaches a Unix socket that the SSH user may not open.
 - ``lock.sh`` holds the operator's lock.
@@ -31,7 +31,6 @@ from importlib.resources import files
 
 _FOLDER = files(__name__)
 _INCLUDE = re.compile(r"^#include ([\w/]+)\.sh\n", re.MULTILINE)
-_IF_MODULES = re.compile(r"^#if modules\n(.*?)(?:^#else\n(.*?))?^#end\n", re.MULTILINE | re.DOTALL)
 
 #: Every command of a unit starts through this program, for SELinux's targeted policy. There, systemd may not run files
 #: in /var/lib. It would confine the packaged server to the package's folders and ports, and nft to the files in /etc.
@@ -40,22 +39,22 @@ LAUNCHER = "/usr/bin/env"
 
 
 @cache
-def script(name: str, *, modules: bool = False) -> str:
-    """Returns ``NAME.sh`` or ``NAME/main.sh``, with each ``#include PATH`` line replaced by that file.
+def script(name: str) -> str:
+    """Returns ``NAME.sh`` or ``NAME/main.sh``, with each ``#include PATH`` line replaced by that file, once.
 
     A program sets its locale after its opening comment, because units and timers pass on the locale of the system.
-    Only deployments with ``modules`` get the lines between ``#if modules`` and ``#else`` or ``#end``.
     """
-    text = _IF_MODULES.sub(lambda block: block[1 if modules else 2] or "", _joined(name))
-    return re.sub(r"\A#!.*\n(?:#.*\n)*", r"\g<0>export LC_ALL=C\n", text)
+    return re.sub(r"\A#!.*\n(?:#.*\n)*", r"\g<0>export LC_ALL=C\n", _joined(name, set()))
 
 
-@cache
-def _joined(name: str) -> str:
+def _joined(name: str, included: set[str]) -> str:
+    if name in included:
+        return ""
+    included.add(name)
     file = _FOLDER.joinpath(f"{name}.sh")
     if not file.is_file():
         file = _FOLDER.joinpath(name, "main.sh")
-    return _INCLUDE.sub(lambda include: _joined(include[1]), file.read_text(encoding="utf-8"))
+    return _INCLUDE.sub(lambda include: _joined(include[1], included), file.read_text(encoding="utf-8"))
 
 
 def invocation(name: str, /, *arguments: str | int, **variables: str | int | Sequence[str]) -> str:

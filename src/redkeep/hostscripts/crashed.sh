@@ -83,7 +83,7 @@ promoted_recently() {
     [ $? -le 128 ] || return 0
     line=${line%$'\n'} line=${line##*$'\n'}
     [ -n "$line" ] || return 1
-    printf -v now '%(%s)T' -1
+    now=$(now)
     [ ! -r "${NODE%/*}/drill-until" ] || drill_until=$(<"${NODE%/*}/drill-until")
     ! is_number "$drill_until" || [ "$now" -ge "$drill_until" ] || return 1
     # 1234:M 24 Nov 2026 21:02:19.123 * ...
@@ -179,7 +179,7 @@ HERE=$PWD
 cd "$NODE" || exit 0
 NODE=$PWD
 # The file taken-down exists while the whole deployment is being stopped. A leftover one expires after ten minutes.
-[ ! -e "${NODE%/*}/taken-down" ] || [ -z "$(find "${NODE%/*}/taken-down" -mmin -10)" ] || exit 0
+if changed_within 600 "${NODE%/*}/taken-down"; then exit 0; fi
 # systemd reports how the server ended. Without systemd, the supervisor calls this script only after a crash.
 if [ -n "${CRASHED_UNIT-}" ]; then
     # systemd before 232 sets no variables. Its codes and statuses are the numbers of waitid(2).

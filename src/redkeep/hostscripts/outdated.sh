@@ -24,7 +24,7 @@ begin() {
     set -e
     for server; do
         echo "${server%%=*}" >"servers/${server#*=}"
-        ! restore_is_unfinished || date +%s >"replaced-${server%%=*}"
+        ! restore_is_unfinished || now >"replaced-${server%%=*}"
     done
     record_generation >generation
     cp unit "/etc/systemd/system/$UNIT"

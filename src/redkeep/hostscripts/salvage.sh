@@ -23,8 +23,8 @@ KEEP_SECONDS=$((7 * 86400))
 # Prints the checker's report on the append-only file, and fails if the file is damaged. The checker of Valkey 9.1.0 takes
 # a base in Valkey's own RDB format for damaged commands, so such parts are checked one by one.
 check_parts() {
-    local part checked=appendonly.aof
-    if [ -d appendonlydir ]; then checked=appendonlydir/appendonly.aof.manifest; fi
+    local part checked=$AOF_SINGLE
+    if [ -d $AOF_FOLDER ]; then checked=$AOF_MANIFEST; fi
     if ! head -c 6 "${PARTS[0]-/dev/null}" 2>/dev/null | grep -qax VALKEY; then
         checker aof "$checked"
         return
@@ -132,8 +132,8 @@ case $VERDICT in
     snapshot*) # a snapshot is a valid beginning of an append-only file, and the server converts a single file
         cp "$SNAPSHOT" salvage.new
         sync salvage.new
-        mv -f salvage.new appendonly.aof
-        rm -rf appendonlydir
+        mv -f salvage.new $AOF_SINGLE
+        rm -rf $AOF_FOLDER
         ;;
-    empty) rm -rf dump.rdb appendonly.aof appendonlydir ;;
+    empty) rm -rf dump.rdb $AOF_SINGLE $AOF_FOLDER ;;
 esac

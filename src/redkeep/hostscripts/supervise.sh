@@ -35,7 +35,9 @@ if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
 fi
 unset SUPERVISOR_STARTS
 
-log() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
+#include lib/clock.sh
+
+log() { printf '%(%F %T)T supervise: %s\n' "$(now)" "$*" >&2; }
 
 # keep [OPTION]: runs keep, after ending the one that follows the last start.
 FOLLOWER=

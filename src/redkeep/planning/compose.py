@@ -196,7 +196,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = inputs.layout, inputs.installed.get(name)
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
-        RemoteFile(layout.gate, script("gate", modules=bool(inputs.identity.modules)).encode(), 0o755),
+        RemoteFile(layout.gate, script("gate").encode(), 0o755),
         RemoteFile(layout.switchover, script("switchover").encode(), 0o755),
         RemoteFile(layout.crashed, script("crashed").encode(), 0o755),
         RemoteFile(layout.keep, script("keep").encode(), 0o755),

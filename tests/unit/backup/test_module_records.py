@@ -25,7 +25,7 @@ def encoded(*commands):
 
 
 def recorded(folder, names):
-    (folder / "backup").write_text(script("backup", modules=True))
+    (folder / "backup").write_text(script("backup"))
     (folder / "receipt").write_text(json.dumps(RECEIPT) + "\n")
     info = "# Server\nrun_id:1\n" + "".join(f"module:name={name},ver=7,api=1\n" for name in names)
     subprocess.run(

@@ -15,7 +15,7 @@ def test_a_slow_upload_gives_up_no_second_after_the_restart(tmp_path):
     (files / "appendonly.aof.1.base.rdb").write_bytes(
         b"REDIS0010\xfa\x05ctime\xc2" + base.to_bytes(4, "little")
     )
-    (tmp_path / "backup").write_text(script("backup", modules=False))
+    (tmp_path / "backup").write_text(script("backup"))
     info = f"# Server\nrun_id:1\nserver_time_usec:{asked}999999\nuptime_in_seconds:{asked - started}\n"
     command = f'. ./backup; note_restart . . "$1" {asked}'
     subprocess.run(["bash", "-c", command, "bash", info], cwd=tmp_path, check=True)

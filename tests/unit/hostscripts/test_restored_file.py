@@ -1,22 +1,22 @@
-"""The gate takes the file of a restore that has ended only if the server was stopped for it."""
+"""Whether the gate takes the file of a restore."""
 
 import os
-import subprocess
-import time
 
 import pytest
+from tests.bash import call
+
+NOW = 1_800_000_000
 
 
 @pytest.mark.parametrize(
-    ("named_ago", "stopped_ago", "taken"), [(3, 2, True), (2, 3, False), (30, 2, False), (90, 89, False)]
+    ("named_ago", "stopped_ago", "taken"),
+    [(3, 2, True), (60, 45, True), (2, 3, False), (30, 2, False), (61, 60, False)],
 )
-def test_the_cleanup_of_the_job_does_not_change_the_answer(root, tmp_path, named_ago, stopped_ago, taken):
-    now = time.time()
-    for name, ago in {"restore.rdb": named_ago, "server.log": stopped_ago}.items():
+def test_the_cleanup_of_the_job_does_not_change_the_answer(named_ago, stopped_ago, taken, tmp_path):
+    for name, ago in (("restore.rdb", named_ago), ("server.log", stopped_ago)):
         (tmp_path / name).touch()
-        os.utime(tmp_path / name, (now - ago, now - ago))
+        os.utime(tmp_path / name, (NOW - ago, NOW - ago))
     (tmp_path / "download").hardlink_to(tmp_path / "restore.rdb")
     (tmp_path / "download").unlink()
-    script = root / "src/redkeep/hostscripts/gate/restored.sh"
-    command = ["bash", "-c", '. "$0"; was_stopped_for restore.rdb', script]
-    assert (subprocess.run(command, cwd=tmp_path, check=False).returncode == 0) == taken
+    status, _ = call("gate", "was_stopped_for restore.rdb", folder=tmp_path, REDKEEP_TEST_NOW=NOW)
+    assert (status == 0) == taken

@@ -3,7 +3,6 @@
 import pytest
 
 from redkeep.errors import SpecError
-from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.keyvalues import key_values, spec_of
 from redkeep.model.deploymentfile.load import load
@@ -88,12 +87,6 @@ def test_a_missing_module_is_not_damage(error):
         [f"7:M 01 Jan 2027 10:00:00.000 # {text}" for text in (error, "Short read or OOM loading DB.")]
     )
     assert (failure.lacks_module, failure.damaged) == (True, False)
-
-
-@pytest.mark.parametrize("name", ["gate", "backup"])
-def test_only_deployments_with_modules_get_their_lines_of_a_script(name):
-    assert "module_lines" in script(name, modules=True)
-    assert "modules" not in script(name)
 
 
 def test_no_advice_puts_a_modules_command_under_allow():

@@ -54,7 +54,7 @@ look_at_servers() {
 
 # look: sets LOOK, and NEWS to the kinds and subjects in which it differs from SEEN.
 look() {
-    printf -v NOW '%(%s)T' -1
+    NOW=$(now)
     PAUSE=0
     if [ "$LOOKED" != 0 ] && [ $((NOW - LOOKED)) -gt $PAUSE_SECONDS ]; then PAUSE=$((NOW - LOOKED)) AWAKE=$NOW; fi
     if [ "$NOW" -lt "$AWAKE" ]; then AWAKE=0; fi

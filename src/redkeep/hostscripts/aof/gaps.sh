@@ -1,21 +1,14 @@
 # ---------------------------------------------------------------- the bytes that a server must not load
 # keys/datafiles/gaps.py has the same rules, and gives their reasons. tests/unit/hostscripts/test_gaps.py runs both.
+#include aof/layout.sh
+#include lib/clock.sh
 
 # checker rdb|aof FILE: under these names, the server's program checks a file.
 checker() { (exec -a "redis-check-$1,valkey-check-$1" "$SERVER" "$2") </dev/null 2>&1; }
 
 # read_parts: sets PARTS to the files that make up the append-only file, in the order of loading.
-read_parts() {
-    local name kind
-    PARTS=()
-    if [ ! -d appendonlydir ]; then
-        if [ -e appendonly.aof ]; then PARTS=(appendonly.aof); fi
-    elif [ -r appendonlydir/appendonly.aof.manifest ]; then
-        while read -r _ name _ _ _ kind _; do
-            if [ "$kind" != h ]; then PARTS+=("appendonlydir/${name##*/}"); fi
-        done <appendonlydir/appendonly.aof.manifest
-    fi
-}
+# shellcheck disable=SC2207 # the names are words
+read_parts() { PARTS=($(aof_parts)); }
 
 # gaps_of_part INDEX: runs find_gaps on one of PARTS. The engine's checker is faster, and so reads the intact beginning.
 gaps_of_part() {
@@ -124,11 +117,11 @@ time_before() {
 # Writes since the Unix time FROM might be missing; it is empty if unknown.
 keep_damaged() {
     local now id name
-    now=$(date +%s)
+    now=$(now)
     id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
     if [ -e "kept/$id" ]; then id+=-$$; fi
     mkdir -p "kept/$id" || return
-    for name in dump.rdb appendonly.aof appendonlydir; do
+    for name in $DATA_NAMES; do
         if [ -e "$name" ]; then cp -al "$name" "kept/$id/" || return; fi
     done
     printf '%s\n' format=1 reason=damaged "from=$1" "until=$now" "kept=$now" "expires=$((now + KEEP_SECONDS))" files=kept \

@@ -3,10 +3,11 @@
 # looks, and a full disk keeps it out of the log. These functions run in the data folder, and change nothing.
 #   kept/current/suspect   a link to the file in use at the failure; a rewrite replaces that file (keep/rewrite.sh)
 #   kept/current/checked   what aof_sizes printed at keep's last look
+#include aof/layout.sh
 #include aof/holes.sh
 
 is_marked_suspect() {
-    for aof_file in appendonlydir/appendonly.aof*.aof appendonlydir/appendonly.aof appendonly.aof; do
+    for aof_file in $AOF_TEXTS; do
         # shellcheck disable=SC3013 # dash, bash and BusyBox have -ef
         if [ "$aof_file" -ef kept/current/suspect ]; then return 0; fi
     done
@@ -14,7 +15,8 @@ is_marked_suspect() {
 }
 
 # aof_sizes: prints NAME,INODE=BYTES for the log and each file of commands. Redis 6 leaves no holes in its single file.
-aof_sizes() { stat --printf '%n,%i=%s ' server.log appendonlydir/appendonly.aof.*.incr.aof 2>/dev/null; }
+# shellcheck disable=SC2086 # a pattern
+aof_sizes() { stat --printf '%n,%i=%s ' server.log $AOF_COMMANDS 2>/dev/null; }
 
 # shows_failed_write SIZES: true if what was added to these files since keep's last look has a sign of a failure.
 shows_failed_write() (

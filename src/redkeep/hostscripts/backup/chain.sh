@@ -27,7 +27,7 @@ COMPARE_EVERY_S=270
 writes() {
     local node failed=0 now file second oldest=
     export SCHEDULED=writes
-    printf -v now '%(%s)T' -1
+    now=$(now)
     [ "$WRITES" = yes ] || { rm -f "$BASE"/backup/{writes,problem-writes} && return; }
     for node in "$BASE"/[0-9]*; do (upload_writes "$node" "${1-}") || failed=1; done
     if [ -e "$BASE/backup/doubted" ] && rm "$BASE/backup/doubted"; then look_after_doubt; fi
@@ -69,7 +69,7 @@ upload_writes() {
     exec {lock}>"$folder/lock"
     flock -w 50 "$lock" || fail "an earlier upload of the writes of $HOST:$PORT is still running"
     name=$(chain_name "$folder" "$PORT")
-    printf -v now '%(%s)T' -1
+    now=$(now)
     info=$(query_node INFO)
     primary=$(info_of_primary "$info")
     if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
@@ -103,13 +103,11 @@ upload_writes() {
             ;;
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
     esac
-#if modules
     # A chain that began before this script was installed has no modules in its receipt.
     if [ -e "$folder/id" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ] &&
         [ "$(cat "$folder/modules" 2>/dev/null)" != "$(modules_in "$info")" ]; then
         rm "$folder/id"
     fi
-#end
     true >"$TEMP/leftovers"
     if [ -e "$folder/id" ] && { [ "$2" != routine ] || ! was_compared "$folder" "$now"; }; then
         compare_with_store "$folder"
@@ -149,7 +147,7 @@ upload_writes() {
 # leave_chain FOLDER: another server is the source. After five minutes, the end of this server's chain says nothing
 # about the end of the store.
 leave_chain() {
-    if [ -e "$1/uploaded" ]; then find "$1/uploaded" -mmin +5 -delete; fi
+    if ! changed_within 300 "$1/uploaded"; then rm -f "$1/uploaded"; fi
     rm -f "$1"/{unproved,earlier,id,*.rdb,*.aof}
 }
 
@@ -196,7 +194,7 @@ compare_with_store() {
 # begin_chain FOLDER BASE SINCE SLOTS RUN_ID FORK_FIELDS: uploads the base, and then its receipt.
 begin_chain() {
     local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 fork=$6 id earlier
-    id=$(date -u +%Y%m%d-%H%M%S)
+    id=$(utc %Y%m%d-%H%M%S)
     name=$(stored_name "$PORT")
     rm -f "$TEMP/leftovers" "$folder"/{flushes,stamp,hole}
     # shellcheck disable=SC2094 # both only read the file
@@ -204,10 +202,8 @@ begin_chain() {
     printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, %s, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "version": 1}\n' \
         "$name" "$id" "$slots" "$since" "$fork" "$(stat -c %s "$folder/$base")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" \
         "$(memory_limit)" >"$TEMP/receipt"
-#if modules
     record_modules "$TEMP/receipt" "$info"
     recorded_modules "$TEMP/receipt" >"$folder/modules"
-#end
     store_file "$TEMP/receipt" "chains/$name/$id/chain.json" || store_failed
     earlier=$(stored_until "$folder")
     echo "$earlier" >"$folder/earlier"
@@ -215,7 +211,7 @@ begin_chain() {
     printf 'base.rdb.gz;%d\nchain.json;%d\n' "$(uploaded_bytes)" "$(wc -c <"$TEMP/receipt")" >"$folder/uploaded"
     echo "$name" >"$folder/name"
     echo "${STORE-}" >"$folder/store"
-    [ -e "$folder/unproved" ] || date +%s >"$folder/unproved"
+    [ -e "$folder/unproved" ] || now >"$folder/unproved"
     echo "$run_id $slots" >"$folder/source"
     echo 0 >"$folder/sent"
     echo "$id" >"$folder/id"

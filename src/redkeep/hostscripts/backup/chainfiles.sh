@@ -27,19 +27,10 @@ note_slots() {
 # chain_name FOLDER PORT: prints the NAME of the chain in FOLDER. Chains from before an upgrade have no such file.
 chain_name() { if [ -e "$1/name" ]; then printf '%s\n' "$(<"$1/name")"; else echo "$HOST-$2"; fi; }
 
-# manifest_files TYPE: reads an AOF manifest from standard input, and prints the names of its files of one type. Type b
-# is the base, and type i is a file with commands.
-manifest_files() {
-    local line pattern="^file ([A-Za-z0-9._-]*) seq [0-9]* type $1"
-    while IFS= read -r line || [ -n "$line" ]; do
-        if [[ $line =~ $pattern ]]; then echo "${BASH_REMATCH[1]}"; fi
-    done
-}
-
 # link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
 link_files() {
     local data=$1 folder=$2 manifest=$3 file
-    for file in $(manifest_files '[bi]' <<<"$manifest"); do
+    for file in $(manifest_files bi <<<"$manifest"); do
         [ "$data/$file" -ef "$folder/$file" ] || ln -f "$data/$file" "$folder/$file" || {
             # A rewrite deletes old files only after it has replaced the manifest.
             [ "$(<"$data/appendonly.aof.manifest")" != "$manifest" ] ||

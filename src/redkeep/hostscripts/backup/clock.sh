@@ -12,8 +12,7 @@ check_clock() {
 # the chain: the clock changed after the previous run of this function, so the chain is valid only up to that run.
 clock_ahead() {
     local folder=$1 now=$2 run_id=$3 last='' last_up='' up ahead='' run=''
-    read -r up _ </proc/uptime
-    up=${up%.*}
+    up=$(uptime_seconds)
     [ ! -e "$folder/clock" ] || read -r last last_up <"$folder/clock"
     [ "${last_up:-0}" -le "$up" ] || last_up=-600 # the host was rebooted
     [ ! -e "$folder/ahead" ] || read -r ahead run <"$folder/ahead"

@@ -46,7 +46,7 @@ store() {
     ) 2>"$TEMP/store.log"
     status=$?
     # Callers tolerate some errors in the log, but not if the rest of the work is missing.
-    if [ $status -gt 128 ]; then echo "$(date '+%Y/%m/%d %T') rclone was killed; the host might lack memory" >"$TEMP/store.log"; fi
+    if [ $status -gt 128 ]; then echo "$(date -d "@$(now)" '+%Y/%m/%d %T') rclone was killed; the host might lack memory" >"$TEMP/store.log"; fi
     return $status
 }
 
@@ -69,7 +69,7 @@ store_file() { store copyto --ignore-times "$1" "backup:$2" && sync_stored "$2";
 sync_stored() {
     [ "${RCLONE_CONFIG_STORE_TYPE-}" = local ] || return 0
     local file=${RCLONE_CONFIG_BACKUP_REMOTE#store:}/$1.bin error
-    error=$(sync "$file" 2>&1) || { echo "$(date '+%Y/%m/%d %T') $error" >"$TEMP/store.log" && return 1; }
+    error=$(sync "$file" 2>&1) || { echo "$(date -d "@$(now)" '+%Y/%m/%d %T') $error" >"$TEMP/store.log" && return 1; }
     sync "${file%/*}" "${file%/*/*}" 2>/dev/null || true # some network file systems cannot sync a folder
 }
 

@@ -2,11 +2,7 @@
 
 # newer_format PATH: prints the JSON files at or below PATH that have a newer format than this script writes. The same
 # rule is RECEIPT in backups.py.
-#if modules
 newer_format() { grep -rlsE '"version": *([3-9]|[1-9][0-9])' "$1"; }
-#else
-newer_format() { grep -rlsE '"version": *([2-9]|[1-9][0-9])' "$1"; }
-#end
 
 # list: prints all receipts and proofs. A snapshot that is no longer whole in the store gets a revoked proof. A file
 # that is no JSON object, or cannot be decrypted, is printed as {"unreadable": "ID/NAME.json"}.

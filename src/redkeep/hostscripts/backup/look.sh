@@ -9,7 +9,7 @@
 # only makes the last look older.
 look() {
     local SCHEDULED='' TRIES=2
-    if [ $(($(date +%s) - $(proved_time))) -lt $((EVERY + 600)) ] && is_unchanged; then
+    if [ $(($(now) - $(proved_time))) -lt $((EVERY + 600)) ] && is_unchanged; then
         touch "$BASE/backup/looked"
     else
         list_own
@@ -49,7 +49,7 @@ list_own() {
     list >"$TEMP/everyone"
     own_records "$TEMP/everyone" >"$TEMP/all"
     [ "$(proved_time)" = "$before" ] || return 0 # a command has just recorded a backup, which this list might lack
-    now=$(date +%s)
+    now=$(now)
     verified_backups >"$TEMP/newest"
     read -r second _ <"$TEMP/newest"
     # A time in the future comes from a clock that was ahead.

@@ -42,10 +42,10 @@ umask 077
 #include lib/records.sh
 #include lib/timedout.sh
 
+#include aof/layout.sh
+
 #include backup/common.sh
-#if modules
 #include backup/modules.sh
-#end
 #include backup/running.sh
 #include backup/missed.sh
 #include backup/owner.sh

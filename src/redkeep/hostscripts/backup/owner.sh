@@ -19,7 +19,7 @@ announce() {
     # This host might have been off during a claim or a restore.
     optional_record "$INSTALLATION.owner.json" | sed 's/, "seen": .*/}/' >"$TEMP/announced" || store_failed
     [ "$(last_event "$TEMP/announced")" -le "$(last_event "$record")" ] || record=$TEMP/announced
-    sed "s/}\$/, \"seen\": $(date +%s), \"destroyed\": ${1:-false}}/" "$record" >"$TEMP/owner"
+    sed "s/}\$/, \"seen\": $(now), \"destroyed\": ${1:-false}}/" "$record" >"$TEMP/owner"
     store_file "$TEMP/owner" "$INSTALLATION.owner.json" || store_failed
     [ "$(cat "$BASE/backup/store-used" 2>/dev/null)" = "${STORE-}" ] || echo "${STORE-}" >"$BASE/backup/store-used" || true
 }

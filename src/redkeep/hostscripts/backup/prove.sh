@@ -18,18 +18,11 @@ prove() {
     [ -z "$(newer_format "$TEMP/receipt")" ] || record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"
     expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
     bytes=$(sed -n 's/.*"bytes": *\([0-9]*\).*/\1/p' "$TEMP/receipt")
-#if modules
     local node modules obstacle=''
     node=$(node_with_most_modules) modules=$(recorded_modules "$TEMP/receipt")
     # shellcheck source=/dev/null
     SERVER=$(. "$node/conf/gate.env" && echo "$SERVER") CLI=$(. "$node/conf/gate.env" && echo "${CLI-}")
     true >"$TEMP/server.log"
-#else
-    # shellcheck source=/dev/null
-    for line in "$BASE"/[0-9]*/conf/gate.env; do
-        SERVER=$(. "$line" && echo "$SERVER") CLI=$(. "$line" && echo "${CLI-}")
-    done
-#end
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     {
@@ -41,7 +34,6 @@ prove() {
     } &
     reader=$!
     exec {pipe_fd}<"$TEMP/server/dump.rdb"
-#if modules
     # The checker skips the data of modules, and so accepts files that no server loads.
     if [ "${3-}" != only-check ] || [ -n "$modules" ]; then load_keys "$(temporary_modules "$node")"; fi
     if [ -n "$modules" ]; then obstacle=$(module_obstacle "$modules"); fi
@@ -50,9 +42,6 @@ prove() {
         wait $reader
         record_failure "$id/$name: $obstacle"
     fi
-#else
-    [ "${3-}" = only-check ] || load_keys
-#end
     unread=$(wc -c <&"$pipe_fd")
     if wait $reader; then
         [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || revoke_proof "$id" "$name" "the stored snapshot differs from what the server sent"
@@ -61,9 +50,7 @@ prove() {
     else
         record_failure "$id/$name could not be read: $(store_error)"
     fi
-#if modules
     if [ -n "$obstacle" ] && ! { [ "${3-}" = only-check ] && is_short_of_memory; }; then record_failure "$id/$name: $obstacle"; fi
-#end
     [ -z "$KEYS" ] || [ "$unread" -le 40 ] || LOAD_ERROR="the server stopped early"
     [ -z "$LOAD_ERROR" ] || record_failure "a temporary server does not load $id/$name: $LOAD_ERROR"
     checker=$(<"$TEMP/checker-status")
@@ -71,15 +58,9 @@ prove() {
     # A script in place of the server's program has no checker.
     if [ -n "$KEYS" ] && ! grep -qa 'RDB ERROR DETECTED' "$TEMP/checked"; then
         write_proof "$id" "$name" $((KEYS + EXPIRED)) load || store_failed
-#if modules
         if [ "${3-}" != only-check ]; then (summarize "$id" "$name" "$KEYS" "$EXPIRED") >/dev/null 2>&1 </dev/null; fi
-#else
-        (summarize "$id" "$name" "$KEYS" "$EXPIRED") >/dev/null 2>&1 </dev/null
-#end
-#if modules
     elif [ -n "$modules" ] && [ "$checker" = 0 ] && is_number "$checked"; then # enough for a safety backup, but no proof
         printf '{"keys": %s, "by": "nothing"}\n' "$checked" >"$TEMP/proof"
-#end
     elif [ "$checker" = 0 ] && is_number "$checked"; then
         write_proof "$id" "$name" "$checked" checker || store_failed
     else
@@ -114,29 +95,19 @@ load_keys() {
         cd "$TEMP/server" || exit
         # env -i hides the credentials of the store and the encryption key from the server.
         # shellcheck disable=SC2086 # $run_as is a list of words
-#if modules
         exec env -i PATH="$PATH" LC_ALL=C $run_as "$SERVER" - 2>&1 <<<"$1"$'\nport 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
-#else
-        exec env -i PATH="$PATH" LC_ALL=C $run_as "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
-#end
     )
     SERVER_PID=$!
     while IFS= read -r -u "$log" line; do
-#if modules
         printf '%s\n' "$line" >>"$TEMP/server.log"
-#end
         case $line in
             *'RDB memory usage when created '*) # logged before the keys are loaded
                 used=${line##*created }
                 used=${used%%.*}
-#if modules
                 if is_number "$used" && ! has_memory_for "$used"; then
                     touch "$TEMP/no-memory"
                     break
                 fi
-#else
-                ! is_number "$used" || has_memory_for "$used" || break
-#end
                 ;;
             *'keys loaded: '*)
                 line=${line##*keys loaded: }
@@ -161,10 +132,8 @@ load_keys() {
 # write_proof ID NAME KEYS load|checker
 write_proof() {
     printf '{"id": "%s", "name": "%s", "proved": "%s", "keys": %s, "by": "%s", "version": 1}\n' \
-        "$1" "$2" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$3" "$4" >"$TEMP/proof"
-#if modules
+        "$1" "$2" "$(utc %Y-%m-%dT%H:%M:%SZ)" "$3" "$4" >"$TEMP/proof"
     if [ -n "$(loaded_modules)" ]; then sed -i 's/"version"/"with_modules": true, &/' "$TEMP/proof"; fi
-#end
     store_file "$TEMP/proof" "$1/$2.proof.json"
 }
 

@@ -6,7 +6,7 @@
 prove_chain() {
     local file ended name id needed next replayed proved
     ended=$(ended_folder "$1")
-    [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
+    [ -e "$ended/id" ] && ! changed_within 3600 "$ended/tried" || return 0
     has_room "$ended" || { rm -rf "$ended" && return 1; }
     open_node "$BASE/$1"
     needed=$(number_field used_memory "$(query_node INFO)") || fail "$HOST:$1 does not report how much memory it uses"
@@ -19,14 +19,12 @@ prove_chain() {
         <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && command_files . | xargs cat) ||
         record_failure "the commands of chain $name/$id are not in the store as the server wrote them"
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
-#if modules
     local modules lines
     modules=$(cat "$BASE/backup/chain-$1/modules" 2>/dev/null) lines=$(temporary_modules "$BASE/$1")
     if [ -n "$modules" ] && ! has_memory_for $((needed >> 20)); then
         rm -rf "$ended"
         record_failure "$name/$id: only a server can verify the data of modules, and $HOST has no free memory for a second copy of the keys"
     fi
-#end
     if ! has_memory_for $((needed >> 20)); then
         for file in "$ended"/chain/appendonlydir/*.{rdb,aof}; do
             run_checker "${file##*.}" <"$file" >"$TEMP/checked" ||
@@ -38,11 +36,7 @@ prove_chain() {
     fi
     proved=$((next - 1))
     [ ! -e "$ended/until" ] || proved=$(<"$ended/until")
-#if modules
     digest_of "$ended/chain" "$lines" "$modules" && replayed=$DIGEST && digest_of "$ended/next" "$lines" "$modules" || exit 1
-#else
-    digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
-#end
     rm -rf "$ended"
     [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
     printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" "${proved:-0}" >"$TEMP/proof"
@@ -51,29 +45,23 @@ prove_chain() {
 }
 
 # digest_of FOLDER: loads FOLDER/appendonlydir into a temporary server, and sets DIGEST to the digest of all keys.
-#if modules
 # Two more arguments: the lines that load modules, and the modules that the server must have.
-#end
 digest_of() {
     local file port=$((20000 + RANDOM % 10000)) secret count=0
     secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
     for file in "$1"/appendonlydir/*.rdb; do echo "file ${file##*/} seq 1 type b"; done >"$TEMP/manifest"
     for file in $(command_files "$1/appendonlydir"); do echo "file $file seq $((++count)) type i"; done >>"$TEMP/manifest"
-#if modules
     if [ -n "$3" ]; then
         masking_command >"$TEMP/masking" && mv -T "$TEMP/masking" "$1/appendonlydir/masking" || exit
         echo "file masking seq $((++count)) type i" >>"$TEMP/manifest"
     fi
-#end
     mv "$TEMP/manifest" "$1/appendonlydir/appendonly.aof.manifest"
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] || chown -R --no-dereference "$SERVICE_USER" "$1"
     (
         cd "$1" || exit
         # shellcheck disable=SC2046 # as_service prints a list of words
         exec env -i PATH="$PATH" LC_ALL=C $(as_service) "$SERVER" - >"$TEMP/server.log" 2>&1 <<CONF
-#if modules
 $2
-#end
 bind 127.0.0.1
 port $port
 requirepass $secret
@@ -94,10 +82,8 @@ CONF
     done
     kill -9 $SERVER_PID 2>/dev/null
     wait $SERVER_PID 2>/dev/null
-#if modules
     if [ -n "$(lacked_modules "$3")" ]; then
         record_failure "$name/$id: it needs the module $(lacked_modules "$3"), which a temporary server on $HOST cannot load"
     fi
-#end
     [ -n "$DIGEST" ] || fail "a temporary server does not load ${1##*/}: $(tail -n 1 "$TEMP/server.log")"
 }

@@ -6,7 +6,7 @@
 # A backup with a newer format is never deleted, and is no reason to delete another one.
 prune() {
     local id time age keep last unit format count now proved newer
-    now=$(date +%s)
+    now=$(now)
     KILLS_BEFORE=$(oom_kills)
     list_own
     newer=$(cd "$TEMP/list" && newer_format . | cut -d / -f 2 | sort -u)

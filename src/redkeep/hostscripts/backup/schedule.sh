@@ -43,7 +43,7 @@ due() {
     local now id node port name status last result work failed=0 any_due=0
     export SCHEDULED=due
     touch "$BASE/backup/due-ran" # without systemd, this shows that another scheduler runs the script
-    now=$(date +%s)
+    now=$(now)
     id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
     touch -d "@$((now - now % EVERY))" "$TEMP/period"
     (look) 2>/dev/null

@@ -37,7 +37,7 @@ chains() {
 
 # prune_chains: deletes this owner's chains that ended more than KEEP_DAILY days ago.
 prune_chains() {
-    local chain id until oldest=$(($(date +%s) - KEEP_DAILY * DAY))
+    local chain id until oldest=$(($(now) - KEEP_DAILY * DAY))
     for chain in $(store lsf -R --dirs-only backup:chains); do
         id=${chain#*/} id=${id%/}
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue

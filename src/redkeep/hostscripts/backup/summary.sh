@@ -94,7 +94,7 @@ summarize() {
     # shellcheck disable=SC2207 # a list of words
     cli=(env -i PATH="$PATH" $(as_service) "$CLI" -s "$TEMP/server/own/socket")
     taken=$(date -d "$(sed -n 's/.*"time": *"\([^"]*\).*/\1/p' "$TEMP/receipt")" +%s)
-    [ "$4" = 0 ] || [ $(($(date +%s) - taken)) -lt 3600 ] || return
+    [ "$4" = 0 ] || [ $(($(now) - taken)) -lt 3600 ] || return
     [ -n "$CLI" ] && [ -z "$(store lsf "backup:$1/$2.summary.gz")" ] || return
     # After loading, some versions open the pipe again, and wait until it has a writer.
     exec 9<>"$TEMP/server/dump.rdb"

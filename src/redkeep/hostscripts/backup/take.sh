@@ -120,14 +120,12 @@ take() {
         esac
     fi
     note_progress snapshot 0 -
-    date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
+    utc %Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
     require_caught_up "$kind"
     slots=$(shard_slots)
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
-#if modules
     local writer
     writer=$(query_node INFO)
-#end
     UNFINISHED=$id/$name.rdb.gz
     store_snapshot "$node" "$UNFINISHED"
     size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
@@ -141,10 +139,8 @@ take() {
     printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "history": "%s", "version": 1}\n' \
         "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
         "$INSTALLATION" "$(memory_limit)" "$(field master_replid "$info") $(number_field master_repl_offset "$info")" >"$TEMP/receipt"
-#if modules
     field_is run_id "$(field run_id "$writer")" "$(query_node INFO server)" || fail "$HOST:$PORT restarted during the snapshot"
     record_modules "$TEMP/receipt" "$writer"
-#end
     UNFINISHED=
     echo "$size" 2>/dev/null >"$BASE/backup/size-$PORT"
     store_file "$TEMP/receipt" "$id/$name.json" || store_failed

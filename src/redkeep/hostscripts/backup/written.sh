@@ -43,7 +43,7 @@ stopped_appending() {
 note_restart() {
     local data=$1 folder=$2 info=$3 now=$4 run_id previous='' known=0 start uptime asked file last
     # The uptime counts up to the server's time in the same reply. On a busy host, that can be seconds ago.
-    if read_number server_time_usec "$info"; then asked=$((VALUE / 1000000)); else printf -v asked '%(%s)T' -1; fi
+    if read_number server_time_usec "$info"; then asked=$((VALUE / 1000000)); else asked=$(now); fi
     read_field run_id "$info"
     run_id=$VALUE
     [ -e "$data/appendonlydir/appendonly.aof.manifest" ] && read_number uptime_in_seconds "$info" || return 0

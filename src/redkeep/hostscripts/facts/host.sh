@@ -9,7 +9,9 @@
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 
 #include firewall/read.sh
+#include aof/layout.sh
 #include lib/asuser.sh
+#include lib/clock.sh
 #include lib/dropins.sh
 #include lib/showunits.sh
 #include lib/supervisor.sh
@@ -28,7 +30,7 @@ echo @selinux; show /sys/fs/selinux/enforce
 echo @memory; while read -r l; do
     case $l in MemTotal:* | SwapTotal:*) echo "$l" ;; SwapFree:*) echo "$l"; break ;; esac
 done </proc/meminfo
-echo @clock; date +%s.%N
+echo @clock; now exact
 echo @address; ip -o addr show 2>/dev/null
 echo @route; ip -o route get 192.0.2.1 2>/dev/null
 
@@ -80,7 +82,7 @@ echo @started; for d in "$BASE"/*/data; do
 done
 echo @contents; for d in "$BASE"/*/data; do # "blank" is what gate/main.sh calls the first start
     n=${d%/data}
-    if [ -e "$d/gate.boot" ] || [ -e "$d/dump.rdb" ] || [ -e "$d/appendonlydir" ] || [ -e "$d/appendonly.aof" ]; then
+    if [ -e "$d/gate.boot" ] || has_data_files "$d"; then
         echo "used ${n##*/}"
     elif [ -x "$d" ]; then echo "blank ${n##*/}"; fi
 done

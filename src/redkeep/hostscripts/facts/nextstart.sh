@@ -34,16 +34,13 @@ fi
 
 # A running server appends to its open file, and does not notice that the files for its next start were deleted.
 incomplete_logs() {
-    listed=$(as_user "$SERVER_USER" timeout 5 grep -sHoP '^file \K[\w.-]+(?= seq \d+ type [bi])' \
-        "$BASE"/[0-9]*/data/appendonlydir/appendonly.aof.manifest)
     for n in $appending; do
         d=$BASE/$n/data
         [ -x "$d" ] || continue
-        [ -e "$d/appendonlydir/appendonly.aof.manifest" ] || [ -e "$d/appendonly.aof" ] || echo "$n"
-    done
-    printf '%s\n' "$listed" | while IFS= read -r l; do
-        n=${l%/data/appendonlydir/*}
-        [ -z "$l" ] || [ -e "$n/data/appendonlydir/${l##*:}" ] || echo "${n##*/}"
+        has_aof "$d" || echo "$n"
+        for f in $(as_user "$SERVER_USER" timeout 5 cat "$d/$AOF_MANIFEST" 2>/dev/null | manifest_files bi); do
+            [ -e "$d/$AOF_FOLDER/$f" ] || echo "$n"
+        done
     done
 }
 appending=

@@ -28,7 +28,7 @@ read_view() {
         ((size++))
         if [ "$NODE_ID" = "$MY_ID" ]; then
             my_slots=1
-            printf -v now '%(%s)T' -1
+            now=$(now)
             if node_is_failing || ((NODE_PING_SENT > 0 && NODE_PING_SENT / 1000 < now - 2)); then SUSPECTED=true; fi
         fi
         for slot in "${NODE_SLOTS[@]}"; do
@@ -95,9 +95,7 @@ appendonly no
 daemonize no
 supervised no
 CONF
-#if modules
     module_lines "$NODE" >>voter.conf
-#end
     env -u NOTIFY_SOCKET "$SERVER" "$PWD/voter.conf" </dev/null >>voter.log 2>&1 &
     VOTER_PID=$!
     echo "$VOTER_PID" >voter.pid

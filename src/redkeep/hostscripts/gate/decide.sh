@@ -134,7 +134,7 @@ read_peers() {
             [ "$(field role "$info")" = master ] || continue
             # If this node was down for a long time, the operator might have made the fenced server the primary.
             while [ -e gate.fences ] && [ "$(field connected_slaves "$info")" != 0 ] &&
-                [ $(($(date +%s) - $(stat -c %Y gate.fences))) -gt 600 ]; do
+                [ $(($(now) - $(stat -c %Y gate.fences))) -gt 600 ]; do
                 delay_start 0.2 "${TARGETS[i]/,/:} accepts writes and has replicas, and this node has writes of its own." \
                     "To keep that server as the primary: rm $PWD/gate.fences, $ANYWAY"
             done

@@ -3,7 +3,7 @@
 # snapshot_id: prints the replication ID in the snapshot that the server will load, if it has one.
 snapshot_id() {
     local file=dump.rdb
-    [[ $PERSISTENCE != *aof* ]] || file=appendonly.aof
+    [[ $PERSISTENCE != *aof* ]] || file=$AOF_SINGLE
     [ -s $file ] && read_rdb $file && [[ $(rdb_field repl-id) =~ ^[0-9a-f]{40}$ ]] && echo "${BASH_REMATCH[0]}"
 }
 
@@ -34,10 +34,10 @@ read_disk() {
     fi
     last_persistence=${K_AOF:-$last_persistence}
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
-        for file in appendonlydir/*.aof appendonlydir/*.manifest appendonly.aof; do [ ! -e "$file" ] || aof+=("$file"); done
+        for file in $AOF_TEXTS $AOF_MANIFEST; do [ ! -e "$file" ] || aof+=("$file"); done
         [ ${#aof[@]} -gt 0 ] || [ ! -s dump.rdb ] || LOST_NOTHING=$(saved_at_stop dump.rdb) # see keep_snapshot
         [ ${#aof[@]} -gt 0 ] && ! aof_is_unfinished || return
-        [ -e appendonlydir/appendonly.aof.manifest ] || [ -e appendonly.aof ] || return
+        has_aof || return
         EMPTY=false
         for file in $(stat -c %Y "${aof[@]}"); do [ "$file" -le "$NEWEST" ] || NEWEST=$file; done
         ! aof_is_cut "$boot" || { DISK_CUT=true && return; }
@@ -80,7 +80,7 @@ synced_every_write() {
 # append-only files have not changed since keep saw that all was synced, or since the server's start.
 was_idle() {
     local file now
-    printf -v now '%(%s)T' -1
+    now=$(now)
     if has_rebooted; then return 1; fi
     if [ "$(larger "$(stat -c %Y gate.boot)" "${K_SYNCED:-0}")" -gt "$now" ]; then return 1; fi # the clock was set back
     if [ "${K_SYNCED:-0}" -gt $((NEWEST + 2)) ]; then return 0; fi # the fsync of a write begins within a second
@@ -104,9 +104,7 @@ read_load_error() {
     size=$(stat -c %s server.log 2>/dev/null) && size=$((size - $1)) && ((0 < size && size < 65536)) || return 1
     list_files
     for file in "${FILES[@]}"; do [ ! "$file" -nt server.log ] || return 1; done
-#if modules
     if lacked_module "$size"; then return 1; fi
-#end
     LOAD_ERROR=$(tail -c "$size" server.log | grep -aE -m 1 "$errors|Ready to accept")
     [[ $LOAD_ERROR != *"Ready to accept"* ]] || LOAD_ERROR=
     LOAD_ERROR=${LOAD_ERROR#* [#*] } LOAD_ERROR=${LOAD_ERROR:0:300}
@@ -120,10 +118,10 @@ aof_is_cut() {
     local word last=$LAST_COMMANDS stamp='' cut=$STRIPPED
     for word in $K_SIZES; do
         # Redis 6 uses one name for all its files, so another file of that name might be a rewrite.
-        [ "${word%=*}" != appendonly.aof ] || [ appendonly.aof -ef kept/current/files/appendonly.aof ] || continue
+        [ "${word%=*}" != $AOF_SINGLE ] || [ $AOF_SINGLE -ef kept/current/files/$AOF_SINGLE ] || continue
         [ ! -f "${word%=*}" ] || [ "$(stat -c %s "${word%=*}")" -ge "${word#*=}" ] || cut=true
     done
-    [ -n "$last" ] || ! [ appendonly.aof -nt gate.boot ] || last=appendonly.aof
+    [ -n "$last" ] || ! [ $AOF_SINGLE -nt gate.boot ] || last=$AOF_SINGLE
     # Redis 6 begins its file with a snapshot, which ends with the byte ff and a checksum.
     if [ -s "$last" ] && [[ ! $(tail -c 9 "$last" | od -An -v -tx1) =~ 0d\ 0a$|^\ ff ]]; then
         # A kill or a full disk ends a write at the end of a block, and that write was not acknowledged.
@@ -146,28 +144,29 @@ last_stamp() { tail -c 4M "$1" 2>/dev/null | grep -aoE '^#TS:[1-9][0-9]{9}' | ta
 # its temporary name. Redis 6 has a single file, which is then older than dump.rdb.
 aof_is_unfinished() {
     local file
-    for file in appendonlydir/temp-*.incr; do [ ! "$file" -nt gate.boot ] || return 0; done
-    [ appendonly.aof -ot dump.rdb ] && [ -e appendonly.aof ] || return 1
-    for file in temp-rewriteaof-*.aof; do [ ! "$file" -nt gate.boot ] || return 0; done
+    for file in $AOF_TEMPORARY_COMMANDS; do [ ! "$file" -nt gate.boot ] || return 0; done
+    [ $AOF_SINGLE -ot dump.rdb ] && [ -e $AOF_SINGLE ] || return 1
+    for file in $AOF_TEMPORARY_BASES; do [ ! "$file" -nt gate.boot ] || return 0; done
     return 1
 }
 
-# keep_snapshot: renames dump.rdb to appendonly.aof if the server would otherwise ignore it.
+# keep_snapshot: makes dump.rdb the append-only file if the server would otherwise ignore it.
 # With `appendonly yes`, a server that has only a dump.rdb starts empty. This happens if `persistence` was changed and
-# the server died before its first append-only file was complete. All versions load a snapshot named appendonly.aof.
+# the server died before its first append-only file was complete. All versions load a snapshot that has the name of Redis 6's file.
+# shellcheck disable=SC2086 # patterns
 keep_snapshot() {
-    [[ $PERSISTENCE == *aof* ]] && [ -s dump.rdb ] && [ ! -e appendonly.aof ] || return
-    ! compgen -G 'appendonlydir/*.manifest' >/dev/null || return
-    rm -f appendonlydir/temp-* temp-rewriteaof-*
-    mv dump.rdb appendonly.aof
+    if [[ $PERSISTENCE != *aof* || ! -s dump.rdb ]] || has_aof; then return; fi
+    rm -f $AOF_TEMPORARY
+    mv dump.rdb $AOF_SINGLE
 }
 
 # remove_leftovers [all]: a save or a rewrite that was killed leaves its file, and no server ever deletes it
 # (redis/redis#3065). Without "all", the files that aof_is_unfinished reads stay.
+# shellcheck disable=SC2086 # patterns
 remove_leftovers() {
     rm -f temp-*.rdb
-    [ -e appendonly.aof ] || rm -f temp-rewriteaof-*.aof
-    [ $# = 0 ] || rm -f temp-rewriteaof-*.aof appendonlydir/temp-*
+    [ -e $AOF_SINGLE ] || rm -f $AOF_TEMPORARY_BASES
+    [ $# = 0 ] || rm -f $AOF_TEMPORARY
 }
 
 has_rebooted() { [ ! -e gate.boot ] || [[ $(<gate.boot) != "$BOOT "* ]]; }

@@ -72,7 +72,7 @@ record_rollback() {
         record rollback "$from" "$1" with-files
     elif [[ $PERSISTENCE == *aof* && -e dump.rdb ]] && [ "$(stat -c %Y dump.rdb)" -ge "$NEWEST" ]; then
         # The server ignores this snapshot, which has more than the append-only file, and will soon overwrite it.
-        rm -rf kept/current/files/appendonly*
+        rm -rf kept/current/files/{$AOF_SINGLE,$AOF_FOLDER}
         record rollback "$from" "$1" with-files && link_files && use_new_links
     elif was_salvaged; then
         # The record of salvage is the notice, also for the start that failed. backup/fork.sh still reads the others.
@@ -97,7 +97,7 @@ was_salvaged() {
 # minute, but a failing disk might not have stored its last looks. So for a primary, only a stop that was seen counts.
 last_write_time() {
     local until answered
-    printf -v until '%(%s)T' -1
+    until=$(now)
     answered=$(stat -c %Y kept/current/answered 2>/dev/null)
     if $DISK_COMPLETE; then
         until=$((NEWEST + 1))

@@ -65,9 +65,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/after.sh
 #include gate/cluster.sh
 #include gate/growth.sh
-#if modules
 #include gate/modules.sh
-#end
 # ---------------------------------------------------------------- main
 
 # gate: exits with 0 once the server may start.
@@ -84,16 +82,14 @@ gate() {
     fi
     load_state
     read_disk
-#if modules
     drop_module_data
-#end
     start_refilled
     start_restored
     if [ "$MODE" = cluster ]; then
         [ -s nodes.conf ] || allow_start "the first start"
         gate_cluster
     fi
-    if [ ! -e gate.boot ] && [ ! -e dump.rdb ] && [ ! -e appendonlydir ] && [ ! -e appendonly.aof ]; then
+    if [ ! -e gate.boot ] && ! has_data_files; then
         allow_start "the first start"
     fi
     if ! $WAS_PRIMARY; then
@@ -162,8 +158,6 @@ wait_for_address
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 remove_leftovers # first, because they can fill the disk
 read_form
-#if modules
 write_modules
-#end
 
 gate

@@ -50,7 +50,7 @@ mend_part() {
     size=$(stat -c %s "$1") || return
     touch gate.mended || return
     if [[ $2 == "transaction $from $size" || $2 == "transaction $from $to"$'\n'"torn $to $size" ]]; then
-        kept=kept/cut/$(date -u +%Y%m%d-%H%M%S)-$from-${1##*/}
+        kept=kept/cut/$(utc %Y%m%d-%H%M%S)-$from-${1##*/}
         if ! { mkdir -p kept/cut && tail -c "+$((from + 1))" "$1" >"$kept" && sync "$kept" kept/cut; }; then
             rm -f "$kept"
             return 1

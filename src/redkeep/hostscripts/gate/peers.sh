@@ -60,7 +60,7 @@ is_ahead() {
     down=$(number_field master_link_down_since_seconds "$1") || down=-1
     # A replica notices a dead link only after a minute. It has no write that is newer than the last byte it received.
     ! field_is master_link_status up "$1" || down=$(number_field master_last_io_seconds_ago "$1") || down=0
-    printf -v now '%(%s)T' -1
+    now=$(now)
     if $DISK_COMPLETE || $NO_ELECTION; then
         # A replica that followed another primary after our last write has that primary's writes.
         if [ "$MODE" = sentinel ] && [ "$down" -ge 0 ] && ! replicates_from_self "$1"; then

@@ -10,8 +10,8 @@ start_restored() {
     is_locked restore.rdb || was_stopped_for restore.rdb || { rm -f restore.rdb; return 0; }
     # In this order, a crash leaves either the empty old files or the new one. keep_snapshot makes it the append-only file.
     mv -f restore.rdb dump.rdb || return 0
-    rm -rf appendonlydir.old appendonly.aof
-    [ ! -e appendonlydir ] || { mv appendonlydir appendonlydir.old && rm -rf appendonlydir.old; }
+    rm -rf $AOF_FOLDER.old $AOF_SINGLE
+    [ ! -e $AOF_FOLDER ] || { mv $AOF_FOLDER $AOF_FOLDER.old && rm -rf $AOF_FOLDER.old; }
     allow_start "redkeep restore has brought a new file"
 }
 
@@ -26,7 +26,7 @@ is_locked() {
 was_stopped_for() {
     local named stopped
     named=$(stat -c %Y "$1") && stopped=$(stat -c %Y server.log) || return
-    ((named <= stopped && stopped <= named + 15 && $(date +%s) <= named + 60))
+    ((named <= stopped && stopped <= named + 15 && $(now) <= named + 60))
 }
 
 # start_refilled: the first start of the new primary of a shard that has lost all copies (planning/refill.py). Its files

@@ -9,7 +9,7 @@ expire() {
     local folders=(kept/[0-9]*) folder now left text
     if [ -d kept/cut ]; then find kept/cut -mmin +$((KEEP_SECONDS / 60)) -delete 2>/dev/null; fi # see gate/mend.sh
     [ -d "${folders[0]}" ] || return 0
-    printf -v now '%(%s)T' -1
+    now=$(now)
     left=${#folders[@]}
     for folder in "${folders[@]}"; do
         text=$'\n'$(tr '=' : <"$folder/record" 2>/dev/null)
@@ -17,8 +17,8 @@ expire() {
         if [ "$VALUE" -le "$now" ] || { [ "$left" -gt $MAX_RECORDS ] && ! field_is files kept "$text"; }; then
             rm -rf "$folder"
             ((left--))
-        elif [[ -e $folder/dump.rdb || -e $folder/appendonly.aof || -e $folder/appendonlydir ]] && lacks_room; then
-            rm -rf "$folder"/{dump.rdb,appendonly.aof,appendonlydir}
+        elif has_data_files "$folder" && lacks_room; then
+            rm -rf "${folder:?}"/{dump.rdb,$AOF_SINGLE,$AOF_FOLDER}
             sed -i 's/^files=.*/files=removed/' "$folder/record"
             echo "keep: deleted the files in $PWD/$folder, because the disk is nearly full" >&2
         fi

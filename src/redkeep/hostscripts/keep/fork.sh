@@ -32,7 +32,7 @@ read_fork() {
     [ -n "$1" ] && info=$(query "$1" INFO replication) && read_number second_repl_offset "$info" || return 0
     offset=$((VALUE - 1)) id=$(field master_replid2 "$info")
     if read_time_of "$id" $offset "$K_MARKS"; then FORK_TIME=$VALUE; fi
-    [ "${FORK_TIME:-0}" -le "$(date +%s)" ] || FORK_TIME= # the clock was set back
+    [ "${FORK_TIME:-0}" -le "$(now)" ] || FORK_TIME= # the clock was set back
     printf -v FORK 'fork_id=%s\nfork_offset=%s\nfork_time=%s\nwritten=%s\n' "$id" $offset "$FORK_TIME" "$(newest_write)"
     [ -s kept/current/files/dump.rdb ] && read_rdb kept/current/files/dump.rdb || return 0
     FORK+="snapshot_id=$(rdb_field repl-id | tr -dc 0-9a-f)"$'\n'"snapshot_offset=$(rdb_field repl-offset | tr -dc 0-9)"$'\n'

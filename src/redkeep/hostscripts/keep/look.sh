@@ -14,7 +14,7 @@ look() {
         [ -n "$INFO" ] || break
         [ "$EVENTS" != 0 ] || { remember_info "${1-}" && use_new_links && break; } || return
     done
-    [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || printf -v K_STOPPED '%(%s)T' -1
+    [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || K_STOPPED=$(now)
     [ -n "$K_ROLE" ] || return 0 # the server has never answered
     remember_sizes
     if [ "${1-}" != --stopping ]; then hear_primary; fi
@@ -53,7 +53,7 @@ remember_info() {
     local id
     read_field master_replid "$INFO"
     id=$VALUE
-    printf -v K_AT '%(%s)T' -1
+    K_AT=$(now)
     K_STOPPED='' K_REACHED='' K_SYNCED=''
     if field_is aof_buffer_length 0 "$INFO" && field_is aof_pending_bio_fsync 0 "$INFO" && read_field server_time_usec "$INFO"; then
         K_SYNCED=${VALUE%??????}
@@ -114,7 +114,7 @@ is_unchanged() {
     local file files=(server.log)
     if [ -n "$1" ] && [[ $1 != *,keys* ]]; then
         if ! field_is aof_enabled 1 "$INFO"; then return 1; fi
-        files+=(appendonlydir/*.aof appendonly.aof)
+        for file in $AOF_TEXTS; do files+=("$file"); done
     fi
     for file in "${files[@]}"; do
         if [ ! kept/current/asked -nt "$file" ]; then return 1; fi

@@ -27,8 +27,8 @@ rewrite_if_suspect() {
 # mark_suspect: goes by the manifest. A failed rewrite leaves a later file, which the next rewrite uses again.
 mark_suspect() {
     local newest
-    last_commands
-    newest=${LAST_COMMANDS:-appendonly.aof}
+    newest=$(last_commands)
+    newest=${newest:-$AOF_SINGLE}
     if [ ! "$newest" -ef kept/current/suspect ]; then ln -f "$newest" kept/current/suspect; fi
 }
 

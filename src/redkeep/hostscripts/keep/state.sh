@@ -23,6 +23,7 @@
 #   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
 #   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
 #   K_LAST      ID,REASON,FROM of the last record without files
+#include aof/layout.sh
 K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST'
 KEEP_SECONDS=$((7 * 86400))
 
@@ -65,17 +66,7 @@ lookup() {
 list_files() {
     local file
     FILES=()
-    for file in dump.rdb appendonly.aof appendonlydir/appendonly.aof*; do [ ! -f "$file" ] || FILES+=("$file"); done
-}
-
-# last_commands: sets LAST_COMMANDS to the file that the server appends to; empty for Redis 6.
-last_commands() {
-    local word name
-    LAST_COMMANDS=
-    [ -f appendonlydir/appendonly.aof.manifest ] || return
-    while read -r word name _; do
-        [[ $word != file || $name != appendonly.aof.*.incr.aof || $name == */* ]] || LAST_COMMANDS=appendonlydir/$name
-    done <appendonlydir/appendonly.aof.manifest
+    for file in dump.rdb $AOF_FILES; do [ ! -f "$file" ] || FILES+=("$file"); done
 }
 
 # link_files: links the data files into kept/current/next, unless kept/current/files has all of them already.
@@ -103,7 +94,7 @@ newest_write() { find kept/current/files -type f -printf '%Ts\n' 2>/dev/null | s
 # shellcheck disable=SC2034 # the gate reads RECORDED
 record() {
     local reason=$1 from=$2 until=$3 now id first count=1 files=none folder=kept/current/record
-    printf -v now '%(%s)T' -1
+    now=$(now)
     [ "${from:-0}" != 0 ] || from=
     [ -n "$until" ] || until=$now
     [ "${from:-0}" -le "$until" ] || from=$until

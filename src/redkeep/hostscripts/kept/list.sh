@@ -1,5 +1,6 @@
 # list.sh FOLDER...: prints what the servers' folders kept/ hold, for hosts/keptcopies.py. Changes nothing.
 # Runs as the servers' user. It starts two processes at most, because every `redkeep status` runs it.
+#include aof/layout.sh
 
 texts() {
     for kept; do
@@ -17,7 +18,7 @@ texts() {
 sizes() {
     for kept; do
         shift
-        for file in "$kept"/[0-9]*/dump.rdb "$kept"/[0-9]*/appendonly.aof "$kept"/[0-9]*/appendonlydir/*; do
+        for file in "$kept"/[0-9]*/dump.rdb "$kept"/[0-9]*/"$AOF_SINGLE" "$kept"/[0-9]*/"$AOF_FOLDER"/*; do
             [ ! -f "$file" ] || set -- "$@" "$file"
         done
     done

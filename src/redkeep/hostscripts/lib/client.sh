@@ -54,6 +54,7 @@ if [ "${1-}" = --query ]; then
     exit
 fi
 
+#include lib/clock.sh
 #include lib/replies.sh
 
 # read_port PORT TLS: sets VALUE to the server's TLS port if TLS is not empty, and else to its clear port. They differ

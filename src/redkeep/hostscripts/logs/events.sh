@@ -6,6 +6,7 @@
 # If BASE is set, the nodes are those of Redkeep's deployment NAME in that folder, and SERVER_USER reads their logs.
 # Other variables: SINCE (Unix time), TAIL_BYTES (read from each log), and the filters LIFE, OTHER and OF_UNIT.
 #include lib/asuser.sh
+#include lib/clock.sh
 PATH="$PATH:/usr/sbin:/sbin"
 
 # In the sections of logs, keeps the newest matching lines, the client in a crash report, and the last line of a process
@@ -73,7 +74,7 @@ standard_output() {
 }
 
 read -r uptime _ </proc/uptime
-echo "${MARK}host $(date '+%z %s.%N') $uptime $(hostname -I 2>/dev/null)"
+echo "${MARK}host $(date +%z) $(now exact) $uptime $(hostname -I 2>/dev/null)"
 dmesg 2>/dev/null | grep -a 'Killed process' | tail -n 100
 if [ -n "$BASE" ]; then
     echo "${MARK}drills"

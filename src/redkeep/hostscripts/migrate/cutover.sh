@@ -154,9 +154,9 @@ go_back() {
     exit
 }
 
-# read_clock: sets NOW, in microseconds. Bash before 5.0 has no EPOCHREALTIME, so it runs date.
+# read_clock: sets NOW, in microseconds.
 read_clock() {
-    NOW=${EPOCHREALTIME:-$(date +%s.%6N)}
+    NOW=$(now exact)
     NOW=${NOW/./}
 }
 # within_ms N: whether less than N milliseconds have passed since the start.

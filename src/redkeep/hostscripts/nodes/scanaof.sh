@@ -2,9 +2,11 @@
 # Reads the append-only file in the folder DATA. Prints "database N" for each database that it selects, and "command NAME"
 # for each command inside a transaction that matches the pattern COMMANDS. Changes nothing. Other variable: SERVER_USER.
 #include lib/asuser.sh
+#include aof/layout.sh
 
-for file in "$DATA"/appendonlydir/appendonly.aof.*.aof "$DATA"/appendonly.aof; do
-    [ ! -f "$file" ] || set -- "$@" "$file"
+cd "$DATA" 2>/dev/null || exit 0
+for file in $AOF_TEXTS; do
+    [ ! -f "$file" ] || set -- "$@" "$DATA/$file"
 done
 [ $# != 0 ] || exit 0
 # A command's name comes two lines after the number of its words, and two lines before its first argument.

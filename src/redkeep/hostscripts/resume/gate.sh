@@ -33,7 +33,7 @@ role_can_resume() {
     if [ "$STARTS_AS" = replica ]; then
         ! $WAS_PRIMARY
     else # a Unix socket cannot be opened later
-        [ "$MODE" = standalone ] && [ -d appendonlydir ] && [ ! -e gate.fences ] && [ -n "$(managed_value bind)" ] &&
+        [ "$MODE" = standalone ] && [ -d $AOF_FOLDER ] && [ ! -e gate.fences ] && [ -n "$(managed_value bind)" ] &&
             ! grep -qs '^unixsocket "\?[^"]' node.conf "$NODE/conf/managed.conf"
     fi
 }
@@ -46,7 +46,7 @@ snapshot_equals_aof() {
     list_files
     for file in "${FILES[@]}"; do
         if [ "$file" -nt server.log ]; then return 1; fi
-        if [[ $file == dump.rdb || $file == *.manifest ]]; then continue; fi # Redis 8 writes the manifest last
+        if [[ $file == dump.rdb || $file == "$AOF_MANIFEST" ]]; then continue; fi # Redis 8 writes the manifest last
         if [ "$file" -nt dump.rdb ] || [ ! "$file" -ef "kept/current/files/$file" ]; then return 1; fi
     done
     read_rdb dump.rdb
@@ -56,8 +56,8 @@ snapshot_equals_aof() {
 # resume_is_unfinished: true if the last process started from a snapshot, and has written no new append-only file.
 resume_is_unfinished() {
     local file
-    if [ ! -e gate.resumes ] || [ appendonly.aof -nt gate.resumes ]; then return 1; fi
-    for file in appendonlydir/appendonly.aof.*.base.*; do
-        if [ "$file" -nt gate.resumes ] && [ ! "$file" -nt appendonlydir/appendonly.aof.manifest ]; then return 1; fi
+    if [ ! -e gate.resumes ] || [ $AOF_SINGLE -nt gate.resumes ]; then return 1; fi
+    for file in $AOF_BASES; do
+        if [ "$file" -nt gate.resumes ] && [ ! "$file" -nt $AOF_MANIFEST ]; then return 1; fi
     done
 }

@@ -7,7 +7,7 @@ save_at_stop() {
     if [[ $PERSISTENCE != *aof* || -e $NODE/../taken-down ]] || ! field_is aof_enabled 1 "$INFO"; then return; fi
     if ! bytes=$(number_field used_memory_dataset "$INFO"); then return; fi
     if field_is role master "$INFO"; then # Redis 6 forgets the position of a primary
-        if [[ $MODE != standalone || $INFO != *state=online* || ! -d appendonlydir || $bytes -gt $MAX_PRIMARY_BYTES ]]; then return; fi
+        if [[ $MODE != standalone || $INFO != *state=online* || ! -d $AOF_FOLDER || $bytes -gt $MAX_PRIMARY_BYTES ]]; then return; fi
     fi
     # A server that cannot save would refuse to stop.
     if has_free_bytes $((2 * bytes)) && field_is rdb_last_bgsave_status ok "$INFO" && set_own 127.0.0.1 save '31536000 1'; then

@@ -112,7 +112,7 @@ NODE=${1:?usage: switchover NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 0
 # This file exists while the whole deployment is being stopped. It is ignored after ten minutes, as a leftover.
-[ -z "$(find "${NODE%/*}/taken-down" -mmin -10 2>/dev/null)" ] || exit 0
+if changed_within 600 "${NODE%/*}/taken-down"; then exit 0; fi
 [ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
 
 # Run again under a timeout, in case anything hangs.

@@ -25,6 +25,7 @@ exec >"$FOLDER/takeover.log" 2>&1
 
 #include lib/asuser.sh
 #include lib/client.sh
+#include aof/layout.sh
 #include takeover/oldstart.sh
 
 STAGED=$FOLDER/data/takeover
@@ -141,7 +142,7 @@ finish() {
         rm -f "$FOLDER/old.conf"
     else
         allow_old_start
-        (cd "$FOLDER/data/" && new rm -f dump.rdb appendonly.aof gate.boot nodes.conf)
+        (cd "$FOLDER/data/" && new rm -f dump.rdb "$AOF_SINGLE" gate.boot nodes.conf)
         [ "$BOOT" != "$(</proc/sys/kernel/random/boot_id)" ] || start_old
     fi
     new rm -rf "$STAGED"
