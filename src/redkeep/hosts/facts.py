@@ -25,6 +25,7 @@ from redkeep.model.finding import by_key
 from redkeep.model.neighbours import parse_neighbours
 from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import REFILL_MARK, HostFacts, Listener
+from redkeep.model.tunnel import parse_tunnels
 from redkeep.model.values import Value
 
 #: Name -> path of the kernel settings whose wrong values cause server warnings or failures.
@@ -220,6 +221,7 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         certificates="\n".join(parts["certificates"]),
         kept=parse_kept("".join(parts["kept"]), name),
         neighbours=parse_neighbours(parts["neighbours"]),
+        tunnels=parse_tunnels(parts["tunnels"]),
         heard=parse_heard(parts["marks"]),
         next_start=parse_next_start(parts, systemd=systemd),
         replaced_files=_replaced_files(parts["replaced"], parts["changedmodules"]),

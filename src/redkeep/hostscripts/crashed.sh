@@ -61,12 +61,12 @@ fast_query_all() {
     done
 }
 
-# send HOST,PORT COMMAND...: sends a command to a server that has just answered.
+# send HOST,PORT COMMAND...: sends a command to a server that has just answered. Sets REPLY.
 send() {
     local target=$1
     shift
     if [ -n "$TLS_CA" ]; then
-        query "$target" "$@" >/dev/null
+        REPLY=$(query "$target" "$@")
     else
         raw_query "${target%,*}" "${target##*,}" "$@" 2>/dev/null
     fi
@@ -163,11 +163,12 @@ crashed_sentinel() {
         read_sentinel_reply "${REPLIES[0]}" && is_self "$MONITORED_HOST" "$MONITORED_PORT" || exit 0
         log "asking the Sentinel ${sentinel/,/:} to fail over"
         send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
+        if [[ $REPLY == *NOGOODSLAVE* ]]; then continue; fi # another might have newer news of a restarted replica
         set_targets "$PEERS"
         wait_for_promotion
         return
     done
-    skip_failover "no Sentinel has a quorum"
+    skip_failover "no Sentinel has a quorum and a replica to promote"
 }
 
 # ---------------------------------------------------------------- main

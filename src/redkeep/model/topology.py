@@ -24,6 +24,7 @@ from redkeep.model.nextstart import NextStart
 from redkeep.model.process import ProcessFacts
 from redkeep.model.proxy import ProxyReport
 from redkeep.model.slots import SlotRange
+from redkeep.model.tunnel import Tunnels
 from redkeep.model.values import Value
 
 Role = Literal["primary", "replica", "sentinel"]
@@ -161,6 +162,10 @@ class SentinelEntry(Value):
         return [peer.address for peer in self.sentinel_details if peer.flags & {"s_down", "o_down"}]
 
 
+#: The settings with which the gate starts a replica of a Sentinel deployment.
+BAR = {"replica-priority": "0", "cluster-replica-no-failover": "yes"}
+
+
 class NodeView(Value):
     """A server or Sentinel as it sees itself."""
 
@@ -190,6 +195,11 @@ class NodeView(Value):
     peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty if the Sentinel reports none
     #: without the engine's built-in ones
     modules: tuple[LoadedModule, ...] = ()
+
+    @property
+    def is_barred_since_start(self) -> bool:
+        """Whether its gate keeps it out of the Sentinels' elections until it has synced (``hostscripts/bar/``)."""
+        return self.info.get("cluster_enabled") != "1" and BAR.items() <= self.config.items()
 
     @property
     def module_names(self) -> frozenset[str]:
@@ -310,6 +320,7 @@ class HostFacts(Value):
     replaced_files: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: the other deployments of Redkeep on this host
     neighbours: tuple[Neighbour, ...] = ()
+    tunnels: Tunnels = field(default_factory=Tunnels)
     #: server folder -> the offsets that its primary had
     heard: Mapping[str, Heard] = field(default_factory=dict, repr=False)
 

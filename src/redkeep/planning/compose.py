@@ -39,6 +39,7 @@ from redkeep.planning.placing.firewall import host_openings, iptables_rules, nft
 from redkeep.planning.placing.membership import Membership
 from redkeep.planning.placing.networks import HostAddresses
 from redkeep.planning.placing.placement import PlacedNode, Placement
+from redkeep.planning.tunnels import tunnel_units
 
 #: After an update of a library, needrestart would restart the servers of all hosts at about the same time.
 _NEEDRESTART = b"""\
@@ -124,7 +125,8 @@ class ComposeInputs(Value):
         facts = self.facts.get(host)
         if facts is None or "systemd" not in facts.versions:
             return units.CURRENT_SYSTEM
-        return units.HostSystem(facts.versions["systemd"][0], facts.selinux, data_folders(facts))
+        tunnels = tunnel_units(host, facts, self.addresses)
+        return units.HostSystem(facts.versions["systemd"][0], facts.selinux, data_folders(facts), tunnels)
 
     @cached_property
     def all_addresses(self) -> AddressPlan:

@@ -19,6 +19,7 @@ from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
 from redkeep.model.topology import Address, NodeView, Observed
+from redkeep.planning.awaiting import Wait, current_wait
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.health.modules import ADD_TO_FILE, file_conditions
 from redkeep.planning.identity import identities
@@ -174,6 +175,14 @@ def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> Des
 
 def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:
     """Yields each primary that is down and that ``redkeep promote`` can replace."""
+    if wait := wait_to_end(desired, observed):
+        if node := wait.primary if wait.has_returned else best_replica(desired, observed, wait.primary):
+            cost, form = cost_of_ending(observed, wait, node), tr("{cost}. To accept that, and {action}")
+            yield (
+                wait.primary,
+                Remedy(wait.text, Advice(tr("end the wait"), Run("promote", node.name), cost, form)),
+            )
+        return
     for node in {n.shard: n for n in desired.servers}.values():
         if (replica := best_replica(desired, observed, node)) is None:
             continue
@@ -209,6 +218,17 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             tr("{cost}. To accept that, and {action}"),
         )
         yield primary, Remedy(fact, Advice(action, Run("promote", replica.name), cost, form))
+
+
+def wait_to_end(desired: Desired, observed: Observed) -> Wait | None:
+    """Without a majority, the end of a wait would bring no election."""
+    return None if lacks_majority(desired, observed) else current_wait(desired, observed)
+
+
+def cost_of_ending(observed: Observed, wait: Wait, node: DesiredNode) -> str:
+    if wait.has_returned:
+        return tr("if a replica was promoted there, the writes that it accepted are then missing")
+    return promotion_cost(observed, node, wait.primary.name)
 
 
 def outage_after_promotion(desired: Desired, observed: Observed, replica: DesiredNode) -> str:

@@ -284,6 +284,8 @@ def setting_against_promotion(desired: Desired, replica: NodeView, *, named: boo
 
     ``named`` is true if the user asked for this replica. Sentinels respect ``replica-priority 0`` even then.
     """
+    if replica.is_barred_since_start and replica.link_up:  # its gate is about to end that
+        return ""
     priority = replica.config.get("replica-priority") or replica.info.get("slave_priority")
     if priority == "0" and (desired.spec.mode == "sentinel" or not named):
         return "replica-priority 0"

@@ -20,11 +20,13 @@ from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
+from redkeep.planning.awaiting import Wait
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.recovery import (
     best_replica,
+    cost_of_ending,
     failed_primary,
     has_copy,
     lacks_majority,
@@ -32,6 +34,7 @@ from redkeep.planning.recovery import (
     promotion_cost,
     promotions,
     unconfirmed_primary,
+    wait_to_end,
 )
 from redkeep.planning.successor import promotion_step
 from redkeep.planning.switchover import is_primary
@@ -42,6 +45,7 @@ from redkeep.run.observing import current_state, with_current_proxies
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
+from redkeep.run.steps.endwait import end_wait
 from redkeep.run.steps.failover import fail_over
 from redkeep.state import promotion
 from redkeep.state.localstate import LocalState
@@ -95,6 +99,8 @@ async def _promote(
         if node == unconfirmed_primary(state.desired, state.observed):
             return await _without_majority(deployment, state, None, node, look, approve, emit)
         return PromoteResult(node.name, None)
+    if wait := wait_to_end(state.desired, state.observed):
+        return await _end_wait(deployment, state, wait, node, look, approve, emit)
     old = failed_primary(state.desired, state.observed, node)
     _require_best(state.desired, state.observed, node)
     if lacks_majority(state.desired, state.observed):
@@ -122,6 +128,56 @@ async def _promote(
             history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
             promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
     return PromoteResult(node.name, old.name, approval.applications, costs=(approval.detail,))
+
+
+async def _end_wait(
+    deployment: Session,
+    state: State,
+    wait: Wait,
+    node: DesiredNode,
+    look: Look,
+    approve: Approve,
+    emit: Emit,
+) -> PromoteResult:
+    """Lets ``node`` become the primary, although a server with newer data might return."""
+    if node.name not in state.observed.views:
+        raise RefusedError(tr("{node} does not answer", node=node.name), where=node.host, next=Run("status"))
+    if not wait.has_returned:
+        _require_best(state.desired, state.observed, node)
+    elif node != wait.primary:
+        raise RefusedError(
+            tr("{best} has newer data than {new}", best=wait.primary.name, new=node.name),
+            where=node.host,
+            next=Run("promote", wait.primary.name),
+        )
+    newer = await newer_in_store(look, deployment, state, [node])
+    cost = joined(". ", [cost_of_ending(state.observed, wait, node), *newer.values()])
+    text = tr("stop waiting, and make {node} the primary?", node=node.name)
+    await confirm(approve, question(text, cost), next=tr("run the command again"))
+
+    async def replan(after: str) -> Round[Context]:
+        now = await current_state(deployment, state, hosts=False)
+        context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
+        if is_primary(now.observed, node):
+            return Round(Plan(), context)
+        current = wait_to_end(now.desired, now.observed)
+        if (
+            after
+            or not current
+            or (current.primary, current.has_returned) != (wait.primary, wait.has_returned)
+        ):
+            raise RefusedError(
+                tr("the wait has ended meanwhile, and {node} is not the primary", node=node.name),
+                where=node.host,
+                next=Run("status"),
+            )
+        step = node.step("replicate", "promote", tr("end the wait"), primary=wait.primary.name)
+        return Round(Plan.of([step]), context)
+
+    async with deployment.locked("promote"):
+        journal, actions = deployment.journal("promote"), {"promote": end_wait}
+        await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
+    return PromoteResult(node.name, wait.primary.name, costs=(cost,))
 
 
 async def _require_writes_through_proxies(deployment: Session, state: State, primary: DesiredNode) -> None:

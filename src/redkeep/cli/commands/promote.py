@@ -27,8 +27,9 @@ def promote(
     Example: redkeep promote sz-2:6379
 
     Use it when 'redkeep status' advises it: in standalone mode, in a Cluster whose replica has restarted while its
-    primary stayed down, or if so many hosts are off that no majority can vote. Writes that only the old primary has are
-    missing afterwards. The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
+    primary stayed down, while restarted servers wait for one with newer data, or if so many hosts are off that no
+    majority can vote. Writes that only the old primary has are missing afterwards.
+    The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
     """
     spec = load_spec(file)
     from redkeep.backup.refill import look
@@ -56,6 +57,8 @@ def _text(result: PromoteResult) -> str:
         )
     if result.replaced is None:
         return tr("nothing to do: {primary} is the primary already", primary=result.primary)
+    if result.replaced == result.primary:
+        return tr("{primary} is the primary again", primary=result.primary)
     lines = [
         tr(
             "{primary} is the primary now (before: {replaced})",

@@ -46,7 +46,10 @@ def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | 
     """Returns why this replica would not be promoted, or ``None`` if no reason is known."""
     if node.cluster:
         return _ineligible_in_cluster(node, node.cluster)
-    if node.info.get("slave_priority") == "0":
+    if node.live_view and node.live_view.is_barred_since_start:
+        if not node.live_view.link_up:
+            return Ineligible(tr("it has restarted, and stays out of elections until it has synced"))
+    elif node.info.get("slave_priority") == "0":
         name = _setting_name(node, "replica-priority")
         return Ineligible("replica-priority 0 (INFO replication)", name, "100")
     entries = [entry for _, entry in checkup.sentinels_of(primary)]

@@ -163,3 +163,4 @@ echo @replaced; echo "$processes"
 [ -z "$maps" ] || grep -sHE '^[^ ]+ ..x. .* /[^:]* \(deleted\)$' $maps
 #include facts/nextstart.sh
 #include facts/modules.sh
+#include facts/tunnels.sh

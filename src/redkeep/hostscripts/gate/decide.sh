@@ -15,6 +15,8 @@ allow_start() {
     forget_folder
     $WAS_PRIMARY || forget_position
     choose_snapshot
+    bar_replica
+    note_stop
     if ! (keep_files $STARTS_AS); then
         log "the files in $PWD could not be kept; is the disk full?"
         if [[ $STARTS_AS == primary && $PERSISTENCE != none && -e gate.boot && -z $LOAD_ERROR ]] && ! $LOST_NOTHING; then
@@ -64,7 +66,7 @@ follow() {
 write_role() {
     local line text=
     while IFS= read -r line || [ -n "$line" ]; do
-        [[ ${line,,} =~ ^[[:space:]]*(replicaof|slaveof|replica-serve-stale-data)[[:space:]] ]] || text+=$line$'\n'
+        [[ ${line,,} =~ ^[[:space:]]*(replicaof|slaveof|replica-serve-stale-data|$BAR_MARK)[[:space:]] ]] || text+=$line$'\n'
     done <node.conf
     [ $# = 0 ] || { read_link_port "$2" && text+="replicaof $1 $VALUE"$'\n'; }
     [ ! -e gate.returns ] || text+="replica-serve-stale-data no"$'\n'

@@ -32,12 +32,15 @@ has_candidate() {
     local i
     set_targets "$PEERS"
     query_all INFO replication
-    for i in "${!TARGETS[@]}"; do ! read_field role "${REPLIES[i]}" || is_outdated "${TARGETS[i]}" || return 0; done
+    for i in "${!TARGETS[@]}"; do
+        if read_field role "${REPLIES[i]}" && ! is_barred "${REPLIES[i]}" && ! is_outdated "${TARGETS[i]}"; then return 0; fi
+    done
     return 1
 }
 
 release_hold() {
-    local me=127.0.0.1,$PORT info loaded_at='' up_since=$SECONDS
+    local me=127.0.0.1,$PORT info loaded_at='' up_since=$SECONDS began
+    began=$(uptime_seconds)
     while :; do
         info=$(query "$me" INFO)
         if ! read_field role "$info"; then
@@ -48,7 +51,9 @@ release_hold() {
             read_sentinels
             ! follow_elected || return
             [ $((SEE_IT_UP * 2)) -gt "$ANSWERING" ] && [ -n "$loaded_at" ] || up_since=$SECONDS
-            if may_release $((SECONDS - up_since)) $((SECONDS - ${loaded_at:=$SECONDS})); then
+            if awaits_successor $(($(uptime_seconds) - began)); then
+                sleep_for 0.5
+            elif may_release $((SECONDS - up_since)) $((SECONDS - ${loaded_at:=$SECONDS})); then
                 set_primary "$me" NO ONE
                 continue
             fi

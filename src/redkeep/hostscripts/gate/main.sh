@@ -4,13 +4,14 @@
 # make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
 # gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
-# gate --after N: runs in the background after a start, except in Cluster mode; see release_hold and take_back.
+# gate --after N: runs in the background after a start, except in Cluster mode; see release_hold, watch_bar and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
 # A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
-# Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine.
+# Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine. With
+# Sentinels, a replica then stays out of elections until it has synced (bar/common.sh).
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
@@ -26,6 +27,7 @@
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   gate.stop     what the last stop means for the next primary (bar/gate.sh)
 #   gate.saves, gate.resumes, start.conf   a start from the snapshot of a planned stop; see resume/common.sh
 #   kept/         the files that a start or a full sync replaced; see keep/main.sh
 #   restore.rdb   the file that redkeep restore wants this primary to load (start_restored)
@@ -59,6 +61,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/decide.sh
 #include gate/replication.sh
 #include gate/hold.sh
+#include bar/gate.sh
 
 #include gate/retry.sh
 
@@ -139,6 +142,7 @@ case $OPTION in
     --after)
         if [ "$MODE" = sentinel ]; then
             ! is_replica || [ "$FOLLOWED" != "$HOLD" ] || release_hold
+            watch_bar
             if is_replica; then offer_for_election; else watch_elections; fi
         fi
         [ ! -e gate.returns ] || take_back

@@ -41,7 +41,7 @@ wait_for_switchover() {
     while :; do
         info=$(query "$FOLLOWED" INFO replication)
         case $(field role "$info") in
-            slave) ! is_held "$info" || return ;;
+            slave) if is_held "$info" || is_restarted "$info"; then return; fi ;; # its own gate decides
             master)
                 # Sentinels that still consider that server down, or a replica, would promote us. They ask for its
                 # role every ten seconds.
@@ -70,7 +70,7 @@ wait_for_switchover() {
         query_all INFO replication
         for i in "${!TARGETS[@]}"; do
             case $(field role "${REPLIES[i]}") in
-                ?*) ((others++)) ;;
+                ?*) if [ "${TARGETS[i]}" = "$FOLLOWED" ] || ! is_restarted "${REPLIES[i]}"; then ((others++)); fi ;;
                 *) ! is_silent "${REPLIES[i]}" || [ "$SECONDS" -ge $((12 * WAIT_PEERS)) ] || ((others++)) ;;
             esac
         done
@@ -179,6 +179,7 @@ gate_replication() {
         elif [[ $FLAGS == *failover_in_progress* ]]; then
             delay_start 0.1 "the Sentinels are electing a primary"
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
+            if [ -z "$ABSENT" ]; then release_replicas "$AHEAD"; fi # no server with newer data is left to wait for
             delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
                 "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
             if [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] || [[ $FLAGS == *_down* ]]; then limit_election; fi

@@ -38,6 +38,8 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include resume/keep.sh
 
+#include bar/common.sh
+
 # ---------------------------------------------------------------- main
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
@@ -77,5 +79,10 @@ INFO=
 look "$OPTION"
 status=$?
 rewrite_if_suspect "$OPTION"
-if [ "$OPTION" = --stopping ]; then save_at_stop; fi
+if [ "$OPTION" = --stopping ]; then
+    save_at_stop
+    repeat_refused_stop
+else
+    lift_forgotten_bar "$INFO"
+fi
 exit $status

@@ -18,6 +18,3 @@ MAX_PRIMARY_BYTES=$((1 << 30))
 resumes_as() { [ -e gate.resumes ] && [ "$(<gate.resumes)" = "$1" ]; }
 
 has_free_bytes() { [ $(($(stat -f -c '%a * %S' .))) -gt $(($1 + $1 / 10 + (8 << 20))) ]; }
-
-# managed_value NAME: prints a setting of managed.conf.
-managed_value() { sed -n "s/^$1 \"\\?\\([^\"]*\\)\"\\?\$/\\1/p" "$NODE/conf/managed.conf" | tail -n 1; }

@@ -1,3 +1,4 @@
+#include lib/admin.sh
 #include resume/common.sh
 
 # choose_snapshot: step 2. Sets RESUMES, also if the server is to load its files as usual.
@@ -27,9 +28,7 @@ resume_settings() {
 }
 
 role_can_resume() {
-    local hash
-    hash=$(printf '%s' "${ADMIN_PASSWORD-}" | sha256sum)
-    if [ -e gate.returns ] || ! grep -qs "^user redkeep .*#${hash%% *}" "$NODE/conf/users.acl"; then return 1; fi
+    if [ -e gate.returns ] || ! admin_can_log_in; then return 1; fi
     if [ "$STARTS_AS" = replica ]; then
         ! $WAS_PRIMARY
     else # a Unix socket cannot be opened later

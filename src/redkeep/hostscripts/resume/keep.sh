@@ -15,6 +15,24 @@ save_at_stop() {
     fi
 }
 
+# repeat_refused_stop: a server ignores SIGTERM while it writes its first append-only file, as in step 3 and after a full
+# sync. systemd sends no second one, and kills the server after six minutes. So a process stays behind to repeat it.
+# Needs INFO.
+repeat_refused_stop() {
+    local pid round
+    if ! field_is aof_enabled 1 "$INFO" || ! pid=$(number_field process_id "$INFO"); then return; fi
+    (
+        trap '' TERM
+        for ((round = 1; round < 7200; round++)); do
+            sleep 0.05
+            if [ ! "/proc/$pid/cwd" -ef . ]; then break; fi
+            if ((round % 20 == 0)) && tail -n 30 server.log | grep -qa "^$pid:.*Writing initial AOF, can't exit"; then
+                kill -TERM "$pid"
+            fi
+        done
+    ) </dev/null >/dev/null 2>&1 7<&- &
+}
+
 # finish_resume PATIENCE LIMIT: step 3. Waits PATIENCE seconds for the server to listen, and LIMIT seconds in all.
 finish_resume() {
     local host=127.0.0.1 info began=$SECONDS answered=$SECONDS

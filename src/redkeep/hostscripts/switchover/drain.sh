@@ -55,7 +55,7 @@ received_bytes() {
 
 # drain: refuses writes, and waits while a replica makes progress. Sets COMPLETE to the replicas that have every write.
 drain() {
-    local goal='' confirmed='' received='' reading moved=$SECONDS asked=$SECONDS logged=$((SECONDS - 8)) complete_at=''
+    local goal='' confirmed='' received='' reading moved=$SECONDS asked=$SECONDS logged=$((SECONDS - 8)) complete_at='' saved=false
     COMPLETE='' BEHIND='' ALIVE='' CONFIRMED=''
     # In Redis 6, only a pause stops the writes of scripts.
     if refuse_writes && [[ $MODE == sentinel || $(query "$LOCAL_SERVER" INFO server) != *redis_version:6.* ]]; then
@@ -78,6 +78,11 @@ drain() {
         elif [ $((SECONDS - asked)) -ge 3 ]; then
             reading=$(received_bytes "$goal") asked=$SECONDS
             if [ "${reading:-$received}" != "$received" ]; then received=$reading moved=$SECONDS; fi
+        fi
+        # Some clouds cut the power two minutes after a shutdown has begun, and the server saves only when it stops.
+        if ! $saved && [ "$PERSISTENCE" = rdb ] && [ "$SECONDS" -ge 20 ]; then
+            saved=true
+            ask_own 127.0.0.1 BGSAVE SCHEDULE >/dev/null
         fi
         if [ $((SECONDS - logged)) -ge 10 ]; then
             logged=$SECONDS

@@ -96,6 +96,18 @@ switchover_sentinel() {
     promote_candidate
 }
 
+# request_failover: for up to 10 s, a Sentinel remembers the priority 0 of a replica that has just restarted.
+request_failover() {
+    local reply deadline=$((SECONDS + 11))
+    while :; do
+        reply=$(query "$SENTINEL" SENTINEL FAILOVER "$PRIMARY_NAME")
+        if [[ $reply != *NOGOODSLAVE* || $SECONDS -ge $deadline ]]; then break; fi
+        if ! field_is role slave "$(query "${CANDIDATES[0]}" INFO replication)"; then break; fi
+        sleep 0.3
+    done
+    succeeded "$reply"
+}
+
 # promote_candidate: the steps behind the fence. If they fail, a quick stop is the quickest way to the Sentinels' own election.
 promote_candidate() {
     local i deadline=$((SECONDS + STEP_SECONDS)) asked reply=failover_in_progress
@@ -105,7 +117,7 @@ promote_candidate() {
         fi
     done
     follow "${CANDIDATES[0]}"
-    succeeded "$(query "$SENTINEL" SENTINEL FAILOVER "$PRIMARY_NAME")" || skip_switchover "the Sentinels refuse to promote a replica now"
+    request_failover || skip_switchover "the Sentinels refuse to promote a replica now"
     TARGETS=("${CANDIDATES[@]}") asked=$((SECONDS + 1)) deadline=$((SECONDS + STEP_SECONDS))
     while [ "$SECONDS" -lt $deadline ] && [[ $reply == *failover_in_progress* ]]; do
         if [ "$SECONDS" -gt $asked ]; then reply=$(query "$SENTINEL" SENTINEL MASTER "$PRIMARY_NAME") asked=$SECONDS; fi

@@ -11,7 +11,7 @@ from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import listed
 from redkeep.model.serverdefaults import defaults_of, usual_name, with_usual_names
-from redkeep.model.topology import NodeView, Observed
+from redkeep.model.topology import BAR, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.managedconf import SavedSettings
 from redkeep.planning.hostfiles.redisconf import same_value
@@ -41,6 +41,8 @@ def differing_settings(node: DesiredNode, view: NodeView) -> tuple[list[str], li
 
 
 def _is_compared(name: str, view: NodeView) -> bool:
+    if name in BAR and view.is_barred_since_start:
+        return False
     # In a Cluster, some versions report one database whatever their file says.
     return name in view.config and not (name == "databases" and view.cluster and view.config[name] == "1")
 

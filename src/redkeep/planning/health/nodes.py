@@ -242,7 +242,7 @@ def _is_barred(replica: NodeView) -> bool:
     """Whether a setting keeps this replica from being promoted. A Cluster ignores ``replica-priority``."""
     if replica.cluster:
         return replica.config.get(_NO_FAILOVER) == "yes"
-    return replica.config.get("replica-priority") == "0"
+    return replica.config.get("replica-priority") == "0" and not replica.is_barred_since_start
 
 
 def _barred_condition(desired: Desired, name: str, primary: str, replica: str) -> Condition:

@@ -24,6 +24,8 @@ class HostSystem(Value):
     selinux: bool = False
     #: the folders outside the deployment's folder in which servers have or will have their data
     data_folders: tuple[str, ...] = ()
+    #: the services of the tunnels to other hosts (``planning/tunnels.py``)
+    tunnel_units: tuple[str, ...] = ()
 
     def has_data_in(self, *parents: str) -> bool:
         return any(f"{folder}/".startswith(parents) for folder in self.data_folders)
@@ -133,7 +135,7 @@ def node_unit(
 # Written by Redkeep.
 [Unit]
 Description={title}
-After=network-online.target
+After={" ".join(("network-online.target", *system.tunnel_units))}
 Wants=network-online.target
 {mounts}{start_limit}# This file is written last. During a takeover, the old service uses the port until then.
 ConditionPathExists={paths.own_config}

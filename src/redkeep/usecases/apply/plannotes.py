@@ -43,6 +43,7 @@ from redkeep.planning.placing.unsafesettings import unfiltered_bus_notes
 from redkeep.planning.removal import unreachable_host_notes
 from redkeep.planning.scaling import scaling_moves
 from redkeep.planning.takeover import user_notes
+from redkeep.planning.tunnels import tunnel_notes
 from redkeep.planning.upgrade import one_way_note
 from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotation_lines
@@ -97,6 +98,8 @@ def plan_notes(
                 "or use an engine with TLS",
                 name=name,
             )
+    if spec.replicas:
+        yield from tunnel_notes(observed.facts, state.addresses)
     yield from unfiltered_bus_notes(state.desired, observed)
     if any(step.action == "start" for step in steps):
         yield from firewall_notes(state.desired, observed)

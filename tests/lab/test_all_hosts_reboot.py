@@ -1,0 +1,138 @@
+"""All hosts reboot together under writes. No acknowledged write is lost, and writes return without the owner.
+
+REDKEEP_TEST_SEED draws other orders and delays.
+"""
+
+import os
+import random
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from redkeep.model.slots import hash_tag
+from tests.live.servers import until
+from tests.live.writer import Writer
+
+from . import tunnel
+from .reboots import boot_all, shut_down_all
+from .site import Site, unit
+
+pytestmark = [pytest.mark.timeout(1500)]
+
+HOSTS = ["a11", "a12", "a13"]
+ENGINES = {"redis": "{flavor: redis, source: package}", "valkey": "{flavor: valkey, source: bundled}"}
+MODES = {
+    "sentinel": "mode: sentinel\nreplicas: 2",
+    "pair": "mode: sentinel\nreplicas: 1",
+    "snapshots": "mode: sentinel\nreplicas: 2\npersistence: rdb",
+    "cluster": "mode: cluster\nshards: 3\nreplicas: 1",
+    "standalone": "mode: standalone\nreplicas: 2",
+}
+
+
+def deploy(fresh_lab, folder, mode, engine, place="plain"):
+    lab = fresh_lab(["a11", "a12", "b13"] if place == "poor" else HOSTS, poor=place == "poor")
+    site = Site.at(lab, folder)
+    clients = "private" if place == "tunnel" else "public"
+    site.write(
+        f"{MODES[mode]}\nengine: {ENGINES[engine]}\nclients: {clients}\ntls: false\naccept_risk: true\n"
+    )
+    if place == "tunnel":
+        tunnel.connect(lab)
+        tunnel.use_in_file(site)
+    assert site.apply()["verified"]["ok"]
+    site.access()
+    return site
+
+
+@contextmanager
+def writing(site):
+    tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if site.access()["mode"] == "cluster" else ["a"]
+    with site.lab.inside("cli"):
+        with Writer(site.client, tags, interval=0.01) as writer:
+            yield writer
+        assert writer.lost() == []
+
+
+def stop_replicas_first(site, writer):
+    """Returns the primary's host, which has writes that no other host has."""
+    (primary,) = (node["host"] for node in site.primaries())
+    shut_down_all(site.lab, {host: 0 for host in site.lab.hosts if host != primary})
+    writer.wait_for_writes(20)
+    site.lab.shut_down(primary)
+    return primary
+
+
+def wait_for_the_wait(site, primary):
+    """Returns the status once the Sentinels have tried to replace the primary."""
+    others = [host for host in site.lab.hosts if host != primary]
+    boot_all(site.lab, dict.fromkeys(others, 0))
+    log = f"journalctl -b -u {unit(26379, sentinel=True)}"
+    until(
+        lambda: any(
+            word in site.lab.exec(host, log).stdout
+            for host in others
+            for word in ("no-good-slave", "+switch-master")
+        ),
+        seconds=120,
+    )
+    return site.status()
+
+
+@pytest.mark.safety
+def test_replicas_wait_for_a_primary_that_boots_last(fresh_lab, tmp_path):
+    site = deploy(fresh_lab, tmp_path, "sentinel", "redis")
+    with writing(site) as writer:
+        primary = stop_replicas_first(site, writer)
+        status = wait_for_the_wait(site, primary)
+        assert [node["role"] for node in status["nodes"]].count("primary") == 0
+        assert status["next_argv"][1] == "promote"
+        assert f"{primary}:6379 might return with newer data" in site.run("status").text
+        site.run("apply", "--yes")  # it must not end the wait
+        assert site.primaries() == []
+        site.lab.power_on(primary)
+        writer.wait_for_writes(20)
+        site.wait_ok()
+    assert site.apply()["steps"] == []
+
+
+@pytest.mark.parametrize("ended_by", ["promote", "time"])
+def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
+    site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")
+    with site.lab.inside("cli"), Writer(site.client, interval=0.01) as writer:
+        status = wait_for_the_wait(site, stop_replicas_first(site, writer))
+        count = writer.count()
+        if ended_by == "promote":
+            site.run(*status["next_argv"][1:], "--yes").ok()
+            assert [node["name"] for node in site.primaries()] == [status["next_argv"][2]]
+        until(lambda: writer.count() > count, seconds=400 if ended_by == "time" else 60)
+
+
+@pytest.mark.parametrize(
+    ("mode", "engine", "place"),
+    [
+        ("sentinel", "redis", "plain"),
+        ("sentinel", "valkey", "tunnel"),
+        ("pair", "valkey", "poor"),
+        ("snapshots", "redis", "plain"),
+        ("cluster", "redis", "tunnel"),
+        ("cluster", "valkey", "poor"),
+        ("standalone", "valkey", "plain"),
+    ],
+)
+def test_drawn_orders_and_delays(fresh_lab, tmp_path, mode, engine, place):
+    site = deploy(fresh_lab, tmp_path, mode, engine, place)
+    draw = random.Random(f"{os.environ.get('REDKEEP_TEST_SEED')} {mode} {engine} {place}")
+    with writing(site) as writer:
+        for _ in range(3):
+            spread = draw.choice([0.3, 2, 6])
+            stops = {host: round(draw.uniform(0, spread), 2) for host in site.lab.hosts}
+            boots = dict(zip(draw.sample([*site.lab.hosts], 3), (0, draw.choice([0, 10]), 25), strict=True))
+            print("stops", stops, "boots", boots, "primaries", [node["name"] for node in site.primaries()])
+            shut_down_all(site.lab, stops)
+            boot_all(site.lab, boots)
+            booted = time.monotonic()
+            writer.wait_for_writes(20)
+            print(f"writes {time.monotonic() - booted:.0f} s after the last boot; {writer.count()} in all")
+            site.wait_ok()
