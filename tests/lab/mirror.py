@@ -6,6 +6,7 @@ import gzip
 import hashlib
 import os
 import platform
+import shutil
 from collections.abc import Iterable, Sequence
 from email.utils import formatdate
 from pathlib import Path
@@ -84,10 +85,12 @@ def _private_apt(distribution: Distribution, base: Path, archives: Path, scratch
     if distribution.security:
         lines += [f"deb [signed-by={_KEYRING}] {security_mirror()} {distribution.security} main\n"]
     sources.write_text("".join(lines))
+    # apt locks the folder of this file, and several layers can be built on one base image at once.
+    shutil.copy(base / "var/lib/dpkg/status", scratch / "status")
     settings = {
         "Dir::State": scratch,
         "Dir::State::lists": scratch / "lists",
-        "Dir::State::status": base / "var/lib/dpkg/status",
+        "Dir::State::status": scratch / "status",
         "Dir::Cache": scratch / "cache",
         "Dir::Cache::archives": archives,
         "Dir::Etc::SourceList": sources,
