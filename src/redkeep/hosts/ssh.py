@@ -21,7 +21,7 @@ from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.passwords import EARLIER_LOGINS
 from redkeep.hosts.shell import GRACE_SECONDS, TIMEOUT_STATUS, timed_out
 from redkeep.hosts.sshconfig import Destination, SshSettings, resolve
-from redkeep.hosts.sshlibrary import Connection, SSHKnownHosts, asyncssh
+from redkeep.hosts.sshlibrary import Connection, asyncssh
 from redkeep.hosts.sshlogin import Client, Login
 from redkeep.hosts.sshstreams import SshProcess, SshStream
 from redkeep.hosts.sudo import Sudo, find_sudo
@@ -418,15 +418,17 @@ class SshHost(Host):
 
 def _entries(lines: Iterable[str], label: str) -> Any:
     """Returns what these lines of ``known_hosts`` have for a host: host keys, CA keys, revoked keys, and so on."""
-    known_hosts = SSHKnownHosts()
+    found: tuple[list[Any], ...] = tuple([] for _ in _NO_KNOWN_HOSTS)
     for line in lines:
         names, _, key = line.partition(" ")
         with suppress(ValueError):  # OpenSSH skips invalid lines as well
             # Case does not matter in a name, except in a hashed one, which begins with |.
-            known_hosts.load(
+            known = asyncssh.import_known_hosts(
                 f"{names.lower()} {key}" if key and "|" not in names and "\t" not in names else line
             )
-    return known_hosts.match(label.lower(), "", None)
+            for entries, more in zip(found, known.match(label.lower(), "", None), strict=False):
+                entries.extend(more)
+    return found
 
 
 async def _try_login(settings: SshSettings, tunnel: Any, client: Client, **options: Any) -> Connection:

@@ -18,6 +18,7 @@ import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -147,11 +148,16 @@ class _TolerantConfig(SSHClientConfig):
 
 
 def _from_library(destination: Destination, files: Sequence[Path]) -> _Keywords:
+    """asyncssh documents no way to read the settings, so pyproject.toml allows only the versions that were tested."""
     user, port = destination.user or (), int(destination.port) if destination.port else ()
-    about = (_local_user(), user, destination.host, port)
+    version = tuple(map(int, asyncssh.__version__.split(".")[:2]))
+    # From 2.26 on, the parser also takes a host key alias and a tunnel. () means "as configured".
+    about = (_local_user(), user, destination.host, port, *(((), ()) if version >= (2, 26) else ()))
     config = _TolerantConfig.load(None, files, False, False, False, *about)
     if config.has_match_final():
-        config = _TolerantConfig.load(config, files, False, False, True, *about)
+        # 2.26 replaces the tokens of the second pass only with reload. With it, 2.24 forgets the first pass.
+        reload = version >= (2, 26)
+        config = _TolerantConfig.load(config, files, reload, False, True, *about)
     keywords: _Keywords = {}
     for keyword, value in config.get_options(False).items():
         if isinstance(value, bool):
@@ -168,6 +174,17 @@ def _local_user() -> str:
         return getpass.getuser()
     except (KeyError, OSError):
         raise ValueError(tr("this user has no name: set the variable USER")) from None
+
+
+@cache
+def _is_supported(option: str, algorithm: str) -> bool:
+    """Whether asyncssh has this algorithm. It rejects a whole list for one name that it lacks."""
+    without_files = dict.fromkeys(("config", "client_keys", "known_hosts", "x509_trusted_certs"))
+    try:
+        asyncssh.SSHClientConnectionOptions(**without_files, **{option: [algorithm]})
+    except ValueError:
+        return False
+    return True
 
 
 def _settings(destination: Destination, keywords: _Keywords, *, expanded: bool) -> SshSettings:
@@ -215,14 +232,14 @@ def _settings(destination: Destination, keywords: _Keywords, *, expanded: bool) 
     options["env"], options["send_env"] = keywords.get("setenv"), keywords.get("sendenv")
     if enabled("compression", "no"):
         options["compression_algs"] = ["zlib@openssh.com", "zlib", "none"]
-    for option, keyword, supported in (
-        ("kex_algs", "kexalgorithms", asyncssh.kex.get_kex_algs()),
-        ("encryption_algs", "ciphers", asyncssh.encryption.get_encryption_algs()),
-        ("mac_algs", "macs", asyncssh.mac.get_mac_algs()),
+    for option, keyword in (
+        ("kex_algs", "kexalgorithms"),
+        ("encryption_algs", "ciphers"),
+        ("mac_algs", "macs"),
     ):
         if first(keyword).startswith(("+", "-", "^")):  # changes the default list
             options[option] = first(keyword)
-        elif names := [name for name in first(keyword).split(",") if os.fsencode(name) in supported]:
+        elif names := [name for name in first(keyword).split(",") if name and _is_supported(option, name)]:
             options[option] = names
 
     methods = {

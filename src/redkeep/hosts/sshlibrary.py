@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes.util
 import warnings
 
-__all__ = ["Connection", "SSHClientConfig", "SSHKnownHosts", "asyncssh"]
+__all__ = ["Connection", "SSHClientConfig", "asyncssh"]
 
 # On import, asyncssh searches for the post-quantum library liboqs. The search runs a linker and a compiler and takes
 # longer than a remote command, so skip it: hosts that offer post-quantum key exchange also offer other methods.
@@ -18,6 +18,5 @@ try:
         import asyncssh
         from asyncssh import SSHClientConnection as Connection
         from asyncssh.config import SSHClientConfig
-        from asyncssh.known_hosts import SSHKnownHosts
 finally:
     ctypes.util.find_library = _find_library
