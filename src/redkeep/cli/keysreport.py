@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
-from rich.cells import cell_len, set_cell_size
-
+from redkeep.cli.cells import cell_len, set_cell_size
 from redkeep.cli.output import WIDTH, bullets, clean, wrapped
 from redkeep.messages import tr, tr_in, trn
 from redkeep.messages.columns import left, right, width

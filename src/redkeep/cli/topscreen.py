@@ -10,8 +10,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from rich.cells import cell_len, set_cell_size
-
+from redkeep.cli.cells import cell_len, set_cell_size
 from redkeep.cli.output import WIDTH, clean, wrapped
 from redkeep.errors import RedkeepError
 from redkeep.messages import joined, tr, tr_in

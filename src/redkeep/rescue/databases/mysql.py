@@ -88,8 +88,6 @@ _DUMP_OPTIONS = [
 ]
 #: The first line of MariaDB's dumps, which MySQL's client mistakes for a command.
 _MARIADB_FIRST_LINE = b"/*M!999999\\- enable the sandbox mode */ \n"
-#: PyMySQL's converters without the decoders, so that values from the server stay bytes.
-_RAW_CONVERTERS: dict[Any, Any] = dict(pymysql.converters.encoders)
 #: Exceptions caused by a malformed reply.
 _PROTOCOL_ERRORS = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
 #: Matches data files, but no configuration files.
@@ -261,10 +259,10 @@ class MySQL(DatabaseServer):
                 user=_USER,
                 charset="utf8mb4",
                 use_unicode=False,
-                conv=_RAW_CONVERTERS,
-                autocommit=True,
+                conv={},  # values from the server stay bytes
+                autocommit=None,  # PyMySQL needs a converter to set it
                 connect_timeout=5,
-                init_command="SET SESSION time_zone='+00:00', SESSION sql_mode=''",
+                init_command="SET SESSION time_zone='+00:00', SESSION sql_mode='', SESSION autocommit=1",
             )
         finally:
             os.close(descriptor)
@@ -312,9 +310,9 @@ class MySQL(DatabaseServer):
             self.restart()
 
     def stop(self) -> None:
-        if self._connection is not None:
-            self._connection._force_close()
-            self._connection = None
+        if self._connection is not None and self._connection.open:
+            self._connection.close()
+        self._connection = None
         super().stop()
 
 
