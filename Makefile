@@ -1,4 +1,4 @@
-# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-hosts | test-all | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
+# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-hosts | test-all | test-wheel | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -10,7 +10,7 @@ LOCK := requirements.txt
 # compiles everything anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install demo unit unit-newest docs site translations check prepare test test-hosts test-all histories sweep packages bench dist lock newest clean
+.PHONY: install demo unit unit-newest docs site translations check prepare test test-hosts test-all test-wheel histories sweep packages bench dist lock newest clean
 
 install: $(VENV)/.installed
 
@@ -92,6 +92,17 @@ test-all: install
 	@case '$(PART)' in '' | [1-9]/12 | 1[012]/12) ;; *) echo "PART must be one of 1/12 to 12/12" >&2; exit 1 ;; esac
 	@$(MAKE) --no-print-directory packages unit-newest UNIT_OPTIONS='$(LONG_OPTIONS)'
 	$(TIER) --tier=long $(LONG_OPTIONS) -p tests.progress --continue=build/test-all
+
+# The wheel as users get it, with the newest libraries that pyproject.toml allows: the tests of SSH, and a deployment.
+test-wheel: install
+	@$(MAKE) --no-print-directory packages PACKAGES='$(HOST_PACKAGES)'
+	@$(BIN)/python -c 'import sys, tests.lab; sys.exit(tests.lab.why_unavailable())'
+	rm -rf build/wheel
+	$(BIN)/python -m hatchling build --target wheel --directory build/wheel
+	$(BIN)/uv venv --quiet --python $(BIN)/python build/wheel/venv
+	$(BIN)/uv pip install --refresh --python build/wheel/venv build/wheel/*.whl hypothesis pytest pytest-asyncio pytest-timeout
+	build/wheel/venv/bin/pytest -q tests/unit/hosts/test_sshconfig.py tests/live/hosts/test_ssh_host.py
+	$(BIN)/pytest -q tests/lab/test_installed_wheel.py
 
 # Random operations and faults on real servers: tests/histories/README.md
 MINUTES ?= 10

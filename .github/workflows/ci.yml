@@ -71,6 +71,20 @@ jobs:
       - run: sh tests/install-packages.sh python3-venv default-jdk-headless maven golang npm
       - run: make test-all PART=${{ matrix.part }}/12 PYTHON=/usr/bin/python3 NEWEST_PYTHON=/usr/local/bin/python3
 
+  # Users get newer libraries than requirements.txt has.
+  test-wheel:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container:
+      image: python:3.14-bookworm
+      options: --privileged --init --volume /root/.cache
+    env:
+      REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab
+    steps:
+      - uses: actions/checkout@v5
+      - run: make test-wheel
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
