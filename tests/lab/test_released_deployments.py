@@ -15,13 +15,15 @@ from redis import Redis
 from redkeep.model.slots import hash_tag
 from tests.cli import Redkeep
 from tests.live.writer import Writer
+from tests.modules import JSON, install
 from tests.pairing import paired
 from tests.releases.installed import Installed
-from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, Released, start
+from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, WITH_MODULES, Released, start
 
 from .conftest import LabFactory
 from .site import NAME, Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
+from .test_modules_backup import MANUAL, NOTES, SHARED, SINGLE, back_up, read, restore, write
 
 pytestmark = [pytest.mark.timeout(1200)]
 
@@ -143,3 +145,19 @@ def test_todays_code_operates_a_released_deployment(
         for host in HOSTS:
             left = lab.exec(host, "ls -d /var/lib/redkeep/* /etc/systemd/system/redkeep-*", check=False)
             assert left.stdout == ""
+
+
+def test_todays_code_restores_a_released_backup_with_modules(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    site = Site.at(fresh_lab(["a11"], layers=["redis"], shared=SHARED), tmp_path)
+    site.lab.exec("a11", "systemctl disable --now redis-server redis-sentinel", check=False)
+    install(site.lab, JSON)
+    old = Site(site.lab, Released.like(site.run, WITH_MODULES))
+    site.write(SINGLE + NOTES + MANUAL)
+    old.apply()
+    write(site, "released")
+    backup = back_up(old)
+    assert site.apply()["verified"]["ok"]
+    assert site.apply()["steps"] == []
+    write(site, "today")
+    restore(site, backup["id"])
+    assert read(site) == {"released"}

@@ -38,13 +38,13 @@ from redkeep.state.unfinished import Unfinished
 from redkeep.watch import history
 from tests.cli import Redkeep
 
-from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS, WITH_UPDATE
+from .released import FORMAT_0, FORMAT_1, RELEASES, WITH_JOBS, WITH_KEYS, WITH_MODULES, WITH_UPDATE
 
 pytestmark = pytest.mark.quick
 
 RECORDED = Path(__file__).parent / "recorded"
 each_release = pytest.mark.parametrize("commit", RELEASES)
-each_of_format_1 = pytest.mark.parametrize("commit", [FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE])
+each_of_format_1 = pytest.mark.parametrize("commit", RELEASES[1:])
 
 
 def local_state_of(commit: str, folder: Path) -> LocalState:
@@ -234,8 +234,9 @@ async def test_records_that_0_2_0_added(tmp_path: Path) -> None:
     assert (json.loads(text)["version"], identity.tls_stage, identity.text()) == (2, "both", text.strip())
 
 
-async def test_applied_file_job_and_kept_copy_of_0_3_0(tmp_path: Path) -> None:
-    host, local_state = CopiedHost(WITH_UPDATE, tmp_path / "h1"), local_state_of(WITH_UPDATE, tmp_path)
+@pytest.mark.parametrize("commit", [WITH_UPDATE, WITH_MODULES])
+async def test_applied_file_job_and_kept_copy(commit: str, tmp_path: Path) -> None:
+    host, local_state = CopiedHost(commit, tmp_path / "h1"), local_state_of(commit, tmp_path)
     unfinished = Unfinished({"h1": host}, LAYOUT, local_state)
     await unfinished.read()
     assert appliedfile.read(local_state) == unfinished.applied
@@ -243,6 +244,20 @@ async def test_applied_file_job_and_kept_copy_of_0_3_0(tmp_path: Path) -> None:
     assert (job.running, job.error, Restored.from_record(job.result).keys) == (False, None, 1)
     (copy,) = await read_kept(host, str(host.folder), "")
     assert copy.reason == "former-primary"
+
+
+def test_identity_and_receipts_with_modules() -> None:
+    text = (RECORDED / WITH_MODULES / "identity-with-modules").read_text()
+    identity = Identity.from_json(text, "")
+    assert (json.loads(text)["version"], identity.text()) == (3, text.strip())
+    assert [module.name for module in identity.modules] == ["note"]
+    lines = (RECORDED / WITH_MODULES / "receipts-with-modules.jsonl").read_text().splitlines()
+    documents = list(map(json.loads, lines))
+    assert [document["version"] for document in documents if "modules" in document] == [2]
+    (backup,) = complete_backups(documents)
+    assert backup.verified
+    assert [(module.name, module.version) for module in backup.modules] == [("note", 1)]
+    assert [snapshot.loaded_with_modules for snapshot in backup.snapshots] == [True]
 
 
 async def test_migration_under_way(tmp_path: Path) -> None:
