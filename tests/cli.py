@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.messages.language import ENGLISH, chosen_language
-from tests import preloaded
+from tests import kernel, preloaded
 
 COMMAND = (sys.executable, "-m", "redkeep")
 
@@ -80,6 +80,9 @@ class Redkeep:
     network: Path | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     timeout: float = 120.0
+
+    def __post_init__(self) -> None:
+        kernel.restore_at_exit()  # benchmarks, histories and sweeps run without pytest
 
     @property
     def file(self) -> Path:

@@ -17,6 +17,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from tests import kernel
+
 pytest_plugins = ["tests.tiers"]
 
 #: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
@@ -97,6 +99,10 @@ def root() -> Path:
 def own_state_home(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hosts of different tests have the same addresses and other keys."""
     monkeypatch.setenv("XDG_STATE_HOME", str(_STATE_HOME / uuid.uuid4().hex))
+
+
+def pytest_configure() -> None:
+    kernel.restore_at_exit()
 
 
 def pytest_collection_finish() -> None:

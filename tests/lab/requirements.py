@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from tests import kernel
+
 from .cgroups import lab_groups
 from .errors import LabError, LabUnavailable, output_of
 
@@ -59,9 +61,8 @@ _INOTIFY_LIMIT_FILE, _MIN_INOTIFY_INSTANCES = Path("/proc/sys/fs/inotify/max_use
 
 
 def _raise_inotify_limit() -> None:
-    """With the default limit, the last host of two concurrent labs silently fails to boot. The limit stays
-    raised, because other labs might depend on it.
-    """
+    """With the default limit, the last host of two concurrent labs silently fails to boot."""
+    kernel.restore_at_exit()
     with suppress(OSError):
         if int(_INOTIFY_LIMIT_FILE.read_text()) < _MIN_INOTIFY_INSTANCES:
             _INOTIFY_LIMIT_FILE.write_text(str(_MIN_INOTIFY_INSTANCES))

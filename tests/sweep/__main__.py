@@ -11,6 +11,7 @@ import time
 from functools import partial
 from pathlib import Path
 
+from tests import kernel
 from tests.histories.computer import ROOT, download_programs
 from tests.lab import why_unavailable
 
@@ -39,6 +40,7 @@ _ACCESS = {
 
 
 def main() -> int:
+    kernel.restore_at_exit()  # before a worker enters a network namespace, which has its own settings
     parser = argparse.ArgumentParser(prog="python -m tests.sweep", description=__doc__)
     parser.add_argument("action", choices=["run", "list", "report"])
     parser.add_argument("--commit", default="", help="the Redkeep to test; default: this working tree")
