@@ -104,11 +104,12 @@ def test_sentinels_that_rename_the_role_change_cannot_fail_over(site: Site) -> N
 
 def test_more_required_replicas_than_there_are_is_not_blamed_on_stopped_replicas(site: Site) -> None:
     send(site, site.servers, "CONFIG SET min-replicas-to-write 3")
-    for command in (["status"], ["check"], ["watch", "--once"]):
-        text = printed(site, *command)
+    restore = "To restore min-replicas-to-write: redkeep apply"
+    for command, advice in (("status", restore), ("check", "Next: redkeep apply"), ("watch --once", restore)):
+        text = printed(site, *command.split())
         assert "needs 3 replicas, has 2" in text
-        assert "redkeep apply" in text
-        assert "stopped replicas" not in text
+        assert advice in text
+        assert "To start" not in text
         assert "missing replicas" not in text
     site.apply()
     assert_healthy(site)
