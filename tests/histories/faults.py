@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from tests.lab import ballast
+from tests.lab import ballast, reboots
 
 from . import judges
 from .catalogue import fault, in_lab, is_poor, with_backups, with_replicas
@@ -130,6 +130,21 @@ def power_cut_all(world: World, first: str, damage: str) -> None:
         file.truncate(size // 2 if damage == "halved" else size + 4096)
 
 
+@fault(weight=3, fits=in_lab, last="primary primary replica", first="primary replica replica2", apart="0 2 6")
+def reboot_all(world: World, last: str, first: str, apart: str) -> None:
+    """All hosts shut down cleanly, that of ``last`` some seconds after the others. That of ``first`` boots 20 s early."""
+    require(world.calm and world.file.get("persistence") != "none")
+    last, first = (
+        world.pick(node if with_replicas(world.setup) else "primary").host for node in (last, first)
+    )
+    hosts = sorted({node.host for node in world.nodes})
+    world.trouble("reboot-all")
+    world.down.update(hosts)
+    reboots.shut_down_all(world.place.lab, {host: int(apart) * (host == last) for host in hosts})
+    reboots.boot_all(world.place.lab, {host: 20 * (host != first) for host in hosts})
+    world.down.difference_update(hosts)
+
+
 @fault(fits=in_lab, host=HOSTS)
 def freeze_host(world: World, host: str) -> None:
     name, lab = world.pick(host).host, world.place.lab
@@ -143,6 +158,18 @@ def wrong_clock(world: World, host: str, seconds: str) -> None:
     name = world.pick(host).host
     world.trouble("wrong-clock", "", lambda: world.place.lab.set_clock(name, 0), shift=int(seconds))
     world.place.lab.set_clock(name, int(seconds))
+
+
+@fault(weight=1.5, fits=in_lab, host=HOSTS, days="10 400 -10")
+def clock_jump(world: World, host: str, days: str) -> None:
+    """A host's clock is far off for one run of its timers, and is then corrected."""
+    name, lab = world.pick(host).host, world.place.lab
+    require(name not in world.down)
+    trouble = world.trouble("wrong-clock", "", lambda: lab.set_clock(name, 0))
+    lab.set_clock(name, int(days) * 86400)
+    for timer in ("keep", "backup"):
+        world.place.shell(name, f"systemctl start redkeep-{world.place.name}-{timer}.service || true")
+    world.mend(trouble)
 
 
 @fault(weight=0.7, fits=lambda setup: setup.get("clients") == "public", host=HOSTS)

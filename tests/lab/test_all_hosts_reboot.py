@@ -6,7 +6,7 @@ REDKEEP_TEST_SEED draws other orders and delays.
 import os
 import random
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -47,9 +47,9 @@ def deploy(fresh_lab, folder, mode, engine, place="plain"):
 
 
 @contextmanager
-def writing(site):
+def writing(site, place="plain"):
     tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if site.access()["mode"] == "cluster" else ["a"]
-    with site.lab.inside("cli"):
+    with site.lab.inside(tunnel.APPLICATION if place == "tunnel" else "cli"):
         with Writer(site.client, tags, interval=0.01) as writer:
             yield writer
         assert writer.lost() == []
@@ -97,6 +97,28 @@ def test_replicas_wait_for_a_primary_that_boots_last(fresh_lab, tmp_path):
     assert site.apply()["steps"] == []
 
 
+def test_a_thin_tunnel_stays_up_until_the_replicas_have_every_write(fresh_lab, tmp_path):
+    site = deploy(fresh_lab, tmp_path, "sentinel", "redis", "tunnel")
+    lab, (primary,) = site.lab, (node["host"] for node in site.primaries())
+    assert "tunnel" not in site.run("plan").text
+    lab.network.limit_private_too()
+    lab.network.limit(2)
+    with writing(site, "tunnel") as writer:
+        with closing(site.client()) as client:
+            client.set("burst", random.randbytes(500_000).hex())
+        writer.wait_for_writes(5)
+        lab.shut_down(primary)
+        writer.wait_for_writes(20)
+    lab.power_on(primary)
+    lab.exec(
+        primary,
+        f"sed -i 's/^After=/&multi-user.target /' /etc/systemd/system/{tunnel.UNIT}; systemctl daemon-reload",
+    )
+    assert f"{tunnel.UNIT} takes the tunnel {tunnel.INTERFACE} down" in " ".join(
+        site.run("plan").text.split()
+    )
+
+
 @pytest.mark.parametrize("ended_by", ["promote", "time"])
 def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
     site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")
@@ -124,7 +146,7 @@ def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
 def test_drawn_orders_and_delays(fresh_lab, tmp_path, mode, engine, place):
     site = deploy(fresh_lab, tmp_path, mode, engine, place)
     draw = random.Random(f"{os.environ.get('REDKEEP_TEST_SEED')} {mode} {engine} {place}")
-    with writing(site) as writer:
+    with writing(site, place) as writer:
         for _ in range(3):
             spread = draw.choice([0.3, 2, 6])
             stops = {host: round(draw.uniform(0, spread), 2) for host in site.lab.hosts}

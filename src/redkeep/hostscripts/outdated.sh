@@ -98,6 +98,7 @@ watch() {
     systemctl daemon-reload
 }
 
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 BASE=$(cd "${SELF%/*}/.." && pwd)
 cd "$BASE/outdated" || exit
 # shellcheck source=/dev/null
