@@ -34,6 +34,8 @@ _KINDS = {
     "chain": tr("point in time"),
 }
 _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
+#: Later times than this in the future come from a wrong clock.
+CLOCK_TOLERANCE_S = 600
 #: The format of the receipts and proofs of snapshots and chains. The same rule is ``newer_format`` in list.sh.
 #: Only receipts with modules have the format 2, so that an older Redkeep refuses just those.
 RECEIPT = Format(
@@ -124,10 +126,14 @@ class ShardSnapshot(Value):
 
 
 class Backup(Value):
-    """A set of snapshots that covers every hash slot."""
+    """The snapshots with one ID and owner. Except in ``incomplete_backups``, they cover every hash slot."""
 
     id: str
     snapshots: tuple[ShardSnapshot, ...]
+
+    @property
+    def is_complete(self) -> bool:
+        return len(frozenset().union(*(slots_of(snapshot.slots) for snapshot in self.snapshots))) == SLOTS
 
     @property
     def has_duplicate_slots(self) -> bool:
@@ -160,6 +166,7 @@ class Backup(Value):
     def flaw(self) -> str:
         """Why a restore passes over this backup, or an empty string. A restore checks an unverified one itself."""
         flaws = (
+            (not self.is_complete, tr("it lacks the snapshot of a shard")),
             (self.damaged, tr("it is damaged")),
             (self.has_duplicate_slots, tr("it has old values from a former primary")),
             (self.keys == 0, tr("it has no keys")),
@@ -175,7 +182,7 @@ class Backup(Value):
     @property
     def in_future(self) -> bool:
         """Whether the backup is dated in the future: a host's clock was ahead, or this computer's clock is behind."""
-        return self.id > f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
+        return self.second > datetime.now(UTC).timestamp() + CLOCK_TOLERANCE_S
 
     @property
     def keys(self) -> int | None:
@@ -272,7 +279,19 @@ def unreadable_backups(documents: Iterable[Mapping[str, Any]]) -> dict[str, Refu
 
 
 def complete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
-    """Returns the complete backups, newest first. ``documents`` are the receipts and proofs, in any order."""
+    """Returns the complete backups, newest data first. ``documents`` are the receipts and proofs, in any order.
+
+    The ID does not give that order: for a scheduled backup, it is the start of the period. ``describe_backups`` in
+    receipts.sh has the same rule; tests/unit/backup/test_retention.py runs both.
+    """
+    return [backup for backup in _all_backups(documents) if backup.is_complete]
+
+
+def incomplete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
+    return [backup for backup in _all_backups(documents) if not backup.is_complete]
+
+
+def _all_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
     receipts, proofs = [], {}
     for document in documents:
         with suppress(RefusedError):
@@ -287,11 +306,8 @@ def complete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
         groups[id_, str(snapshot.installation)].append(
             replace(snapshot, **proofs.get((id_, snapshot.name), {}))
         )
-    return [
-        Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))
-        for (id_, _), snapshots in sorted(groups.items(), reverse=True)
-        if len(frozenset().union(*(slots_of(snapshot.slots) for snapshot in snapshots))) == SLOTS
-    ]
+    backups = (Backup(id_, tuple(sorted(each, key=attrgetter("name")))) for (id_, _), each in groups.items())
+    return sorted(backups, key=attrgetter("second", "id", "installation"), reverse=True)
 
 
 def local_time(time: str) -> str:

@@ -10,13 +10,15 @@ import math
 import mmap
 import os
 import re
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
+from redkeep.backup.backups import CLOCK_TOLERANCE_S, RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
 from redkeep.backup.forks import by_descent, own_periods
 from redkeep.backup.modules import recorded_modules
 from redkeep.errors import UsageError
@@ -64,8 +66,21 @@ def parse_chains(text: str) -> list[Chain]:
         for (name, id_), receipt in receipts.items()
         if "slots" in receipt and "installation" in receipt and f"{name}/{id_}/base.rdb.gz" in lines
     ]
+    set_back = {name for (name, _), receipt in receipts.items() if "limit" in receipt}
+    complete = [_without_future(chain) if chain.name in set_back else chain for chain in complete]
     complete.sort(key=lambda chain: (chain.id, chain.name), reverse=True)
     return [period for chain in complete for period in own_periods(chain, complete)]
+
+
+def _without_future(chain: Chain) -> Chain:
+    """For a server whose clock was set back. Only the chain that was in use then has a limit (``clock.sh``).
+
+    One that had ended while the clock was ahead would look newer than all later chains.
+    """
+    horizon = time.time() + CLOCK_TOLERANCE_S
+    if chain.until <= horizon:
+        return chain
+    return replace(chain, clock_valid_until=max((t for _, t in chain.pieces if t <= horizon), default=0))
 
 
 def _with_key(document: dict[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:

@@ -119,7 +119,7 @@ def find_backup(catalog: Catalog, id_: str, owner: str = "") -> Backup:
     if not id_:
         _refuse_newer_format(catalog, preferred)
         if preferred:
-            return preferred[0]
+            return next((backup for backup in preferred if not backup.in_future), preferred[0])
         raise _no_backup(catalog, owner)
     if isinstance(error := catalog.errors.get(id_), NewerRecord):
         raise error
@@ -212,8 +212,6 @@ def _default(catalog: Catalog, owner: str, emit: Emit) -> Backup:
     _refuse_newer_format(catalog, candidates)
     for period in periods:
         snapshot = next((backup for backup in period.backups if backup.can_be_default), None)
-        if snapshot:
-            _name_skipped(candidates[: candidates.index(snapshot)], emit)
         last = last_restorable_second(period.chains)
         has_later_writes = last > (snapshot.second if snapshot else 0)
         if has_later_writes and period.owner != catalog.own and period.owner.has_data:
@@ -226,6 +224,7 @@ def _default(catalog: Catalog, owner: str, emit: Emit) -> Backup:
                     "for their last snapshot without later writes, give its ID: {backup}", backup=snapshot.id
                 )
                 emit(Note(note))
+            name_skipped(catalog.newer_than(last, periods), emit)
             return backup_at(period.chains, last)
         if has_later_writes:
             # Do not restore the newest writes by default: they include the mistake that the user wants to undo.
@@ -239,15 +238,25 @@ def _default(catalog: Catalog, owner: str, emit: Emit) -> Backup:
             )
             emit(Note(warning.format(option=option)))
         # Do not go back to earlier hosts only because the backups of later ones are not verified.
-        if chosen := snapshot or next((backup for backup in period.backups if not backup.verified), None):
+        unverified = (backup for backup in period.backups if not (backup.verified or backup.in_future))
+        if chosen := snapshot or next(unverified, None):
+            name_skipped(catalog.newer_than(chosen.second, periods), emit)
             return chosen
-    if candidates:
-        return candidates[0]
-    raise _no_backup(catalog, owner)
+    if not candidates:
+        raise _no_backup(catalog, owner)
+    name_skipped(catalog.newer_than(candidates[0].second, periods), emit)
+    return candidates[0]
 
 
-def _name_skipped(newer: list[Backup], emit: Emit) -> None:
-    for flaw, ids in by_key((b.flaw, b.id) for b in newer if not b.is_safety_copy).items():
+def name_skipped(newer: list[Backup], emit: Emit) -> None:
+    """Warns of each backup that has later data than the chosen one, with the reason why it was not chosen."""
+
+    def reason(backup: Backup) -> str:
+        if backup.is_safety_copy:
+            return tr("it has the keys that a restore has replaced")
+        return backup.flaw or tr("its shards had other hash slots")
+
+    for flaw, ids in by_key((reason(backup), backup.id) for backup in newer).items():
         warning = tr("warning  a newer backup is skipped, because {flaw}: {ids}", flaw=flaw, ids=listed(ids))
         emit(Note(warning))
 

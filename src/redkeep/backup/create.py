@@ -184,7 +184,7 @@ async def verify(
         catalog = await catalog_of(deployment, state)
         chosen = find_backup(catalog, id_, owner)
         require_names(chosen.modules, (module.name for module in state.desired.modules), str(file))
-        is_newest = catalog.own.backups[:1] == (chosen,)
+        is_newest = chosen == next((b for b in catalog.own.backups if not b.in_future), None)
         for snapshot in chosen.snapshots:
             host = host_for(state, snapshot)
             try:
@@ -208,7 +208,7 @@ async def verify(
                 raise
         stored = {(b.id, b.installation): b for b in await read_backups(deployment, state)}
         verified = stored.get((chosen.id, chosen.installation), chosen)
-        if is_newest and verified.verified and not verified.in_future:
+        if is_newest and verified.verified:
             await record_verified(deployment, server_hosts(state), verified.second)
         return verified
 

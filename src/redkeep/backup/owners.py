@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any
 
-from redkeep.backup.backups import Backup, Chain, host_of, short
+from redkeep.backup.backups import CLOCK_TOLERANCE_S, Backup, Chain, host_of, short
 from redkeep.errors import DamagedRecord, RefusedError, UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -32,8 +32,6 @@ OWNER = Format(
 )
 #: A rehearsal or an unfinished recovery does not last this long. Older hosts might be the production.
 _TRIAL_S = 2 * 86400
-#: Later times than this in the future come from a wrong clock.
-_CLOCK_TOLERANCE_S = 600
 
 
 class Owner(Value):
@@ -99,7 +97,7 @@ class Stored(Value):
     def _times(self) -> list[int]:
         times = [self.record.seen, *(backup.second for backup in self.backups)]
         times += [t for chain in self.chains for t in (_time_of_id(chain.id), chain.until)]
-        return [t for t in times if 0 < t < time.time() + _CLOCK_TOLERANCE_S]
+        return [t for t in times if 0 < t < time.time() + CLOCK_TOLERANCE_S]
 
     @property
     def began(self) -> int:
@@ -137,7 +135,11 @@ class Period(Value):
 
     @property
     def backups(self) -> list[Backup]:
-        return [b for b in self.owner.backups if self.since <= b.second <= self.until]
+        return list(filter(self.has, self.owner.backups))
+
+    def has(self, backup: Backup) -> bool:
+        is_own = backup.installation == self.owner.record.installation
+        return is_own and self.since <= backup.second <= self.until
 
     @property
     def chains(self) -> list[Chain]:
@@ -162,6 +164,8 @@ class Catalog(Value):
     errors: Mapping[str, RefusedError] = field(default_factory=dict)
     #: the paths of the receipts and proofs that cannot be decrypted
     undecryptable: Sequence[str] = ()
+    #: the backups that lack a shard. They are only named if a restore takes older data.
+    incomplete: Sequence[Backup] = ()
 
     @cached_property
     def owners(self) -> dict[str, Stored]:
@@ -186,6 +190,11 @@ class Catalog(Value):
     @property
     def own(self) -> Stored:
         return self.owners[self.me.installation]
+
+    def newer_than(self, second: int, periods: Sequence[Period]) -> list[Backup]:
+        """Returns the backups of these periods that have later data, also the incomplete ones."""
+        every = [*self.backups, *self.incomplete]
+        return [b for period in periods for b in every if b.second > second and period.has(b)]
 
     def find_owner(self, text: str) -> Stored:
         """Returns the owner whose ID begins with ``text``. Raises ``UsageError``."""

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any
 
-from redkeep.backup.backups import Chain, complete_backups, unreadable_backups
+from redkeep.backup.backups import Chain, complete_backups, incomplete_backups, unreadable_backups
 from redkeep.backup.chains import parse_chains
 from redkeep.backup.owners import Catalog, Owner, parse_owners
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError
@@ -124,7 +124,8 @@ async def read_catalog(script: Script, me: Owner, *, needs_chains: bool = False)
             raise
         errors["chains"] = error
     undecryptable = sorted(str(d["unreadable"]) for d in documents if "unreadable" in d)
-    return Catalog(me, complete_backups(documents), chains, records, errors, undecryptable)
+    backups, incomplete = complete_backups(documents), incomplete_backups(documents)
+    return Catalog(me, backups, chains, records, errors, undecryptable, incomplete)
 
 
 def warn_of_unreadable(catalog: Catalog, emit: Emit) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from redkeep.backup.backups import slots_of
+from redkeep.backup.choosing import name_skipped
 from redkeep.backup.forks import by_descent
 from redkeep.backup.hosts import install_script, read_owner, record_owner, script_on
 from redkeep.backup.modules import require_names, require_versions
@@ -90,6 +91,7 @@ async def fetch(deployment: Session, state: State, context: Context, refill: Ref
         if (source := _newest(deployment, state, catalog, refill)) is None:
             return 0
         _require_modules(deployment, state, source)
+        name_skipped(catalog.newer_than(source.second, catalog.history[:1]), context.emit)
         await script.run("refill", node.paths.data, *source.words)
     except RedkeepError as error:
         error.next += ". " + tr("To start that shard empty instead, remove the key `backup` for one apply")

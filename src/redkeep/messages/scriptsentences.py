@@ -26,6 +26,7 @@ tr("{unit} runs on port {port}, and was not stopped. If it is an old server: sys
 tr("{path} cannot be changed")
 tr("{name} could not be deleted: the store refuses it")
 tr("{name} could not be deleted: {reason}")
+tr("a list of the backups could not be written; the disk for temporary files might be full")
 tr("{name} was written by a newer Redkeep: upgrade Redkeep")
 tr("backup {name} was written by a newer Redkeep: upgrade Redkeep")
 tr("the engine's checker does not accept {name}: {reason}")

@@ -11,6 +11,21 @@ record_failure() {
     fail "$@"
 }
 
+list_failed() { record_failure "a list of the backups could not be written; the disk for temporary files might be full"; }
+
+# matching ARGUMENTS: grep, which fails only if it cannot read or write.
+matching() { grep "$@" || [ $? = 1 ]; }
+
+# has_line LINE TEXT
+has_line() { [[ $'\n'$2$'\n' == *$'\n'"$1"$'\n'* ]]; }
+
+# replace_record FILE TEXT: if this fails, as on a full disk, the file keeps its contents.
+replace_record() {
+    if printf '%s\n' "$2" >"$1.$$" && mv -f "$1.$$" "$1"; then return 0; fi
+    rm -f "$1.$$"
+    return 1
+} 2>/dev/null
+
 # ended COMMAND UNIT: records a run that systemd has stopped. The next run that succeeds deletes the record.
 ended() {
     local SCHEDULED=$1
@@ -27,8 +42,8 @@ obscured_key() {
     fi
     obscured=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -) || return
     if [ "$1" = due ] || [ "$1" = writes ]; then
-        if printf '%s\n' "$BACKUP_KEY" "$obscured" >"$file.$$"; then mv "$file.$$" "$file"; else rm -f "$file.$$"; fi
-    fi 2>/dev/null
+        replace_record "$file" "$BACKUP_KEY"$'\n'"$obscured"
+    fi
     echo "$obscured"
 }
 
@@ -133,6 +148,8 @@ run_checker() {
         "redis-check-$1,valkey-check-$1" "$SERVER" 2>&1 | tail -c 4000
 }
 
-# id_time ID [FORMAT]: prints the time of a backup or chain, by default in Unix seconds.
-id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
+is_id() { [[ $1 =~ ^[0-9]{8}-[0-9]{6}$ ]]; }
+
+# id_time ID: prints the Unix time in the ID of a backup or chain.
+id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +%s; }
 

@@ -20,7 +20,7 @@ look() {
 is_unchanged() {
     local id
     read -r id 2>/dev/null <"$BASE/backup/seen" || return
-    list_objects "$id" >"$TEMP/present"
+    list_objects "$id" >"$TEMP/present" || list_failed
     ! tail -n +2 "$BASE/backup/seen" | grep -qvxFf "$TEMP/present"
 }
 
@@ -33,40 +33,41 @@ look_after_doubt() {
 # A full disk leaves the file empty. Then its time counts.
 proved_time() { grep -sxE '[0-9]+' "$BASE/backup/proved" || stat -c %Y "$BASE/backup/proved" 2>/dev/null || echo 0; }
 
-# verified_backups: prints SECOND ID for each complete and verified backup in $TEMP/all, the newest first.
-verified_backups() {
-    comm -23 <(complete_ids "$TEMP/all" | sort) <(unverified_ids "$TEMP/all") >"$TEMP/verified"
-    sed -n 's/.*"id": "\([0-9-]*\)".*"time": "\([0-9]\{4\}-[0-9-]\{5\}T[0-9:]\{8\}Z\)".*/\2 \1/p' "$TEMP/all" |
-        grep -wFf "$TEMP/verified" | sort | sort -s -u -k 2,2 | sort -r | head -n 50 |
-        while read -r time id; do echo "$(date -d "$time" +%s) $id"; done
-}
-
 # list_own: writes the output of list to $TEMP/everyone, and this owner's part to $TEMP/all. Records the newest verified
 # backup. If the one of the previous look is gone and has no successor, the host takes its snapshots again.
 list_own() {
-    local now before second id file
+    local now before newest second file
     before=$(proved_time)
-    list >"$TEMP/everyone"
-    own_records "$TEMP/everyone" >"$TEMP/all"
-    [ "$(proved_time)" = "$before" ] || return 0 # a command has just recorded a backup, which this list might lack
+    list >"$TEMP/everyone" || list_failed
+    own_records "$TEMP/everyone" >"$TEMP/all" || list_failed
+    if [ "$(proved_time)" != "$before" ]; then return 0; fi # a command has just recorded a backup, which this list might lack
     now=$(now)
-    verified_backups >"$TEMP/newest"
-    read -r second _ <"$TEMP/newest"
     # A time in the future comes from a clock that was ahead.
+    newest=$(describe_backups "$TEMP/all" | awk -v now="$now" '$1 <= now + 0 && $3 ~ /^(full|empty|safety)$/ && !found++ { print $1, $2 }') ||
+        list_failed
+    second=${newest% *}
     if [ "${second:-0}" -lt "$before" ] && [ "$before" -le "$now" ]; then
         # A backup counts as unverified again while a second server adds its snapshot to it.
-        ! is_unchanged || { touch "$BASE/backup/looked" && return; }
+        if is_unchanged; then
+            touch "$BASE/backup/looked"
+            return 0
+        fi
         touch "$BASE/backup/lost"
         for file in "$BASE"/[0-9]*; do echo lost >"$BASE/backup/done-${file##*/}"; done
     fi
-    rm -f "$BASE/backup/seen"
-    [ -s "$TEMP/newest" ] || rm -f "$BASE/backup/proved"
-    while read -r second id; do
-        [ "$second" -le "$now" ] || continue
-        echo "$second" >"$BASE/backup/proved" || touch -d "@$second" "$BASE/backup/proved"
-        grep -F "\"id\": \"$id\"" "$TEMP/all" | ids_and_names | sed 's/.* \(.*\)/\1.rdb.gz;\n\1.json;\n\1.proof.json;/' >"$TEMP/names"
-        { echo "$id" && list_objects "$id" | grep -Ff "$TEMP/names"; } >"$TEMP/seen" && cp "$TEMP/seen" "$BASE/backup/seen"
-        break
-    done <"$TEMP/newest"
+    if [ -n "$newest" ]; then record_newest "$second" "${newest#* }"; else rm -f "$BASE"/backup/{seen,proved}; fi
     touch "$BASE/backup/looked"
+}
+
+# record_newest SECOND ID: writes the files "proved" and "seen".
+record_newest() {
+    local files
+    if ! replace_record "$BASE/backup/proved" "$1"; then
+        true >"$BASE/backup/proved"
+        touch -d "@$1" "$BASE/backup/proved"
+    fi
+    files=$(values_of id name <"$TEMP/all" | sed -n "s/^$2 \(.*\)/$2\/\1.rdb.gz;\n$2\/\1.json;\n$2\/\1.proof.json;/p" |
+        matching -Ff - "$TEMP/backups" | cut -d / -f 2 | cut -d ';' -f 1,2) || list_failed
+    # The record of an older backup would hide the loss of this one. Without a record, each look lists the whole store.
+    if ! replace_record "$BASE/backup/seen" "$2"$'\n'"$files"; then rm -f "$BASE/backup/seen"; fi
 }

@@ -27,7 +27,7 @@
 # The key "version" of a receipt, proof or summary is its format (docs/compatibility.md). Without it, the format is 1.
 # The contents of these files are encrypted, but their names are not.
 #
-# Needs bash >= 4.2, coreutils and gzip. Only root may read the host's backup/settings and backup/credentials:
+# Needs bash >= 4.2, coreutils, awk and gzip. Only root may read the host's backup/settings and backup/credentials:
 # they contain the encryption key and the store's credentials.
 # SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
 # shellcheck disable=SC2015,SC2153
@@ -49,6 +49,7 @@ umask 077
 #include backup/running.sh
 #include backup/missed.sh
 #include backup/owner.sh
+#include backup/receipts.sh
 #include backup/snapshot.sh
 #include backup/take.sh
 #include backup/summary.sh
@@ -56,6 +57,7 @@ umask 077
 #include backup/behind.sh
 #include backup/source.sh
 #include backup/schedule.sh
+#include backup/retention.sh
 #include backup/prune.sh
 #include backup/fork.sh
 #include backup/written.sh

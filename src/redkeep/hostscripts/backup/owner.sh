@@ -6,11 +6,6 @@
 stored_name() { echo "${INSTALLATION:0:8}.$HOST-$1"; }
 has_own_prefix() { [[ $1 = "${INSTALLATION:0:8}".* ]]; }
 
-# own_records FILE: prints this owner's receipts and proofs from the output of list.
-own_records() {
-    grep -F "\"installation\": \"$INSTALLATION\"" "$1" | grep -o '"id": "[^"]*", "name": "[^"]*"' | grep -Ff - "$1"
-}
-
 # announce [true]: copies the file backup/owner into the store, with the time. "true" says that the hosts are being destroyed.
 announce() {
     local record=$BASE/backup/owner

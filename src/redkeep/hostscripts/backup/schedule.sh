@@ -1,14 +1,29 @@
 # ---------------------------------------------------------------- scheduled backups
 
-has_receipt() { grep -qF "\"id\": \"$1\", \"name\": \"$2\", \"kind\"" "$TEMP/own"; }
-is_revoked() { grep -F "\"id\": \"$1\", \"name\": \"$2\", \"proved\"" "$TEMP/own" | grep -qF '"keys": null'; }
+# has_receipt ID NAME, is_revoked ID NAME: by this owner's records in $TEMP/own.
+has_receipt() { has_line "$1 $2 $INSTALLATION" "$(values_of id name installation <"$TEMP/own")"; }
+is_revoked() { has_line "$1 $2 null" "$(values_of id name keys <"$TEMP/own")"; }
+
+is_complete() { has_line "$1" "$(complete_ids "$TEMP/own")"; }
 
 # taken_by_another ID NAME: whether another server of the open node's shard has stored a snapshot for this backup.
 taken_by_another() {
-    local slots
-    ! complete_ids "$TEMP/own" | grep -qx "$1" || return 0
-    slots=$(shard_slots)
-    grep -F "\"id\": \"$1\"" "$TEMP/own" | grep -vF "\"name\": \"$2\"" | grep -qF "\"slots\": \"${slots:-none}\""
+    if is_complete "$1"; then return 0; fi
+    has_line "$1 $(shard_slots)" "$(values_of id slots name <"$TEMP/own" | awk -v own="$2" '$3 != own { print $1, $2 }')"
+}
+
+# was_taken_early PORT ID LAST: whether the server took this backup while the clock was ahead, and its time has now come.
+# Its keys are then old, although they look like the newest. The file backup/early-PORT has the IDs of such backups.
+was_taken_early() {
+    grep -qsx "$2" "$BASE/backup/early-$1" && is_id "$3" && [ $(($(id_time "$2") - $(id_time "$3"))) = "$EVERY" ]
+}
+
+# note_early PORT ID LAST: records LAST if it is later than the present ID.
+note_early() {
+    local file=$BASE/backup/early-$1
+    if is_id "$3" && [[ $3 > $2 ]] && ! grep -qsx "$3" "$file"; then
+        replace_record "$file" "$(tail -n 20 "$file" 2>/dev/null; echo "$3")"
+    fi
 }
 
 # peer_is_sending: whether another server writes a snapshot, possibly the one that the store still lacks.
@@ -44,7 +59,7 @@ due() {
     export SCHEDULED=due
     touch "$BASE/backup/due-ran" # without systemd, this shows that another scheduler runs the script
     now=$(now)
-    id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
+    id=$(utc %Y%m%d-%H%M%S $((now - now % EVERY)))
     touch -d "@$((now - now % EVERY))" "$TEMP/period"
     (look) 2>/dev/null
     for node in "$BASE"/[0-9]*; do
@@ -52,6 +67,7 @@ due() {
         if [ -e "$BASE/backup/chain-$port/../ended-$port/id" ] && ! "$SELF" prove_chain "$port"; then failed=1; fi
         last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
         [ "$last" != "$id" ] || continue
+        note_early "$port" "$id" "$last"
         result="left $id"
         (is_source "$node")
         status=$?
@@ -63,14 +79,15 @@ due() {
             [ -z "$(grep -F "\"id\": \"$id\"" "$TEMP/all" | newer_format -)" ] ||
                 record_failure "backup $id was written by a newer Redkeep: upgrade Redkeep"
             SCHEDULED='' "$SELF" announce # if this fails, the snapshot is still worth a try
-            own_records "$TEMP/all" >"$TEMP/own"
+            own_records "$TEMP/all" >"$TEMP/own" || list_failed
             result=$id name=$(stored_name "$port")
             ! has_receipt "$id" "$HOST-$port" || name=$HOST-$port # taken before an upgrade of Redkeep
             work=$(share "$id" "$name" "$node" "$last")
             [ "$work" != wait ] || continue
             # A new server must not add its snapshot to a complete backup.
-            if [ "$work" = take ] && { [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/own" | grep -qx "$id"; }; then
-                if [ "$last" = "damaged $id" ] || ! has_receipt "$id" "$name" || is_revoked "$id" "$name"; then
+            if [ "$work" = take ] && { [ -e "$BASE/backup/done-$port" ] || ! is_complete "$id"; }; then
+                if [ "$last" = "damaged $id" ] || ! has_receipt "$id" "$name" || is_revoked "$id" "$name" ||
+                    was_taken_early "$port" "$id" "$last"; then
                     "$SELF" take "$id" "$node" timer "$name"
                     status=$?
                     [ $status = 0 ] || [ $status = $TAKEN_BY_ANOTHER ] || { failed=1 && continue; }

@@ -1,4 +1,4 @@
-# ---------------------------------------------------------------- reading and deleting the chains in the store
+# ---------------------------------------------------------------- reading the chains in the store
 
 # appended NAME/ID: prints all commands of a chain up to the first piece that is missing or damaged. A failed upload
 # leaves an empty or cut piece, and the next piece then has the same start. The longest whole one is used.
@@ -29,24 +29,8 @@ appended() {
 # chains: prints the receipts and proofs of all chains, and the names of their bases and pieces.
 chains() {
     TRIES=2
-    list_objects chains "${WITH_TIME[@]}" >"$TEMP/chains"
+    list_objects chains "${WITH_TIME[@]}" >"$TEMP/chains" || list_failed
     download_listed chains "$TEMP/chains" >/dev/null
     find "$TEMP/list" -name '*.json' -exec cat {} + || exit
     sed -n 's/\(\.gz\);[1-9][0-9]*;[^;]*$/\1/p' "$TEMP/chains"
-}
-
-# prune_chains: deletes this owner's chains that ended more than KEEP_DAILY days ago.
-prune_chains() {
-    local chain id until oldest=$(($(now) - KEEP_DAILY * DAY))
-    for chain in $(store lsf -R --dirs-only backup:chains); do
-        id=${chain#*/} id=${id%/}
-        [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue
-        has_own_prefix "$chain" || [[ ! $chain =~ ^[0-9a-f]{8}\. ]] || continue
-        until=$(store lsf "backup:chains/$chain" --include '*.aof.gz') || continue
-        until=$(sed -n 's/.*-\([0-9]*\)\.aof\.gz$/\1/p' <<<"$until" | sort -n | tail -n 1) || continue
-        [ "${until:-0}" -lt "$oldest" ] || continue
-        download_json "chains/$chain" '*.json'
-        has_own_prefix "$chain" || grep -qsF "\"installation\": \"$INSTALLATION\"" "$TEMP/list/chain.json" || continue
-        [ -n "$(newer_format "$TEMP/list")" ] || delete purge "chains/$chain" || return 0
-    done
 }

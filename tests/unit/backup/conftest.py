@@ -1,0 +1,7 @@
+import pytest
+from tests.unit.backup.host import Host
+
+
+@pytest.fixture
+def host(tmp_path):
+    return Host(tmp_path)
