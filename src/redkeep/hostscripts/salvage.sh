@@ -23,14 +23,17 @@ KEEP_SECONDS=$((7 * 86400))
 # Prints the checker's report on the append-only file, and fails if the file is damaged. The checker of Valkey 9.1.0 takes
 # a base in Valkey's own RDB format for damaged commands, so such parts are checked one by one.
 check_parts() {
-    local part checked=$AOF_SINGLE
-    if [ -d $AOF_FOLDER ]; then checked=$AOF_MANIFEST; fi
-    if ! head -c 6 "${PARTS[0]-/dev/null}" 2>/dev/null | grep -qax VALKEY; then
-        checker aof "$checked"
-        return
+    local part checked=("$AOF_SINGLE") status=0
+    if [ -d $AOF_FOLDER ]; then checked=("$AOF_MANIFEST"); fi
+    if head -c 6 "${PARTS[0]-/dev/null}" 2>/dev/null | grep -qax VALKEY; then
+        checker rdb "${PARTS[0]}" >/dev/null || return
+        checked=("${PARTS[@]:1}")
     fi
-    checker rdb "${PARTS[0]}" >/dev/null || return
-    for part in "${PARTS[@]:1}"; do checker aof "$part" || return; done
+    for part in ${checked[@]+"${checked[@]}"}; do
+        checker aof "$part" || status=$?
+        if [ $status = 2 ]; then kill $$; fi # a checker that cannot run must not look like damage
+        if [ $status != 0 ]; then return 1; fi
+    done
 }
 
 # consider_snapshot FILE: makes it the SNAPSHOT if it is intact and newer.

@@ -42,6 +42,7 @@ async def check_snapshot(folder: Path, name: str, binary: Binary) -> Checked:
         log = file.read()
     if process.returncode or not (counts := _COUNTS.findall(log)):
         reason = log.rpartition("ERROR DETECTED ---")[2].strip().partition("\n")[0][:300]
+        reason = reason or tr("exit status {status}", status=process.returncode)
         raise UnreadableData(
             tr("the engine's checker does not accept {name}: {reason}", name=folder.name, reason=reason)
         )

@@ -3,8 +3,24 @@
 #include aof/layout.sh
 #include lib/clock.sh
 
-# checker rdb|aof FILE: under these names, the server's program checks a file.
-checker() { (exec -a "redis-check-$1,valkey-check-$1" "$SERVER" "$2") </dev/null 2>&1; }
+# checker rdb|aof FILE: under these names, the server's program checks a file. Status 2: there is no room to check it.
+# Before 7.2.5, it takes any file with a line that begins with "file" for a manifest (redis/redis#12958). So it then gets
+# a manifest of that file. Redis 6 reads no manifests.
+checker() {
+    local report status=0 folder
+    report=$(exec -a "redis-check-$1,valkey-check-$1" "$SERVER" "$2" </dev/null 2>&1) || status=1
+    if [ "$1,$status" != aof,1 ] || [[ $2 == *"${AOF_MANIFEST##*/}" || $report != *'checking Multi Part AOF'* ]]; then
+        printf '%s\n' "$report"
+        return $status
+    fi
+    folder=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d) || return 2
+    status=2
+    if ln -s "$(readlink -f "$2")" "$folder/part" && manifest_line part 1 b >"$folder/${AOF_MANIFEST##*/}"; then
+        if checker aof "$folder/${AOF_MANIFEST##*/}"; then status=0; else status=1; fi
+    fi
+    rm -rf "$folder"
+    return $status
+}
 
 # read_parts: sets PARTS to the files that make up the append-only file, in the order of loading.
 # shellcheck disable=SC2207 # the names are words
