@@ -27,7 +27,7 @@ from redkeep.keys.datafiles.replay import for_replay, words_of
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run, again
 from redkeep.model.finding import either
-from redkeep.model.flushes import Flush, parse_flushes
+from redkeep.model.flushes import Flush, own_flushes, parse_flushes
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS
 
@@ -36,6 +36,8 @@ from redkeep.model.slots import SLOTS
 _PIECE_PATH = re.compile(
     r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(\d{1,11})\.aof\.gz", re.ASCII
 )
+#: A restore that loads files restarts each primary within this number of seconds after its flush, which ends the chain.
+_RESTART_S = 60
 
 
 def parse_chains(text: str) -> list[Chain]:
@@ -181,16 +183,20 @@ def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
 
 
 def flushes_in(available: Sequence[Chain]) -> list[tuple[Flush, int]]:
-    """Returns each flush, oldest first, with the last second before it that can be restored, or 0."""
-    flushes = parse_flushes(str(chain.receipt.get("flushes", "")) for chain in available)
+    """Returns each flush of a client, oldest first, with the last second before it that can be restored, or 0.
+
+    A second is not offered if a restore has replaced the keys between it and the flush.
+    """
+    records = [str(chain.receipt.get("flushes", "")) for chain in available]
+    flushes, own = parse_flushes(records), own_flushes(records)
     ranges = restorable_ranges(available) if flushes else []
-    return [
-        (
-            flush,
-            max((min(last, flush.second - 1) for first, last in ranges if first < flush.second), default=0),
-        )
-        for flush in flushes
-    ]
+
+    def before(second: int) -> int:
+        last = max((min(last, second - 1) for first, last in ranges if first < second), default=0)
+        earliest = last if last == second - 1 else last - _RESTART_S
+        return 0 if any(earliest <= each < second for each in own) else last
+
+    return [(flush, before(flush.second)) for flush in flushes]
 
 
 def prepare_aof(path: Path, second: int) -> list[Span]:

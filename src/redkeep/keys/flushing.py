@@ -1,4 +1,4 @@
-"""Redkeep's own FLUSHALL, marked so that ``redkeep check`` does not report it as a loss of data."""
+"""Redkeep's own FLUSHALL, marked so that ``check``, ``log`` and ``backup list`` do not report it as a loss of data."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from redkeep.wire.client import Client
 from redkeep.wire.nodedetails import count_flushes, own_flush_name
 
 _THRESHOLD = "slowlog-log-slower-than"
+#: An append-only file has no client names, but it keeps the spelling. ``hostscripts/backup/flushes.sh`` looks for this one.
+OWN_FLUSH = "fLuShAlL"
 
 
 async def flush_all(client: Client, *options: str) -> None:
@@ -19,6 +21,6 @@ async def flush_all(client: Client, *options: str) -> None:
     ]
     after = [("CONFIG", "SET", _THRESHOLD, replies.flat_map(setting)[_THRESHOLD]), ("CLIENT", "SETNAME", "")]
     # One write, so that an interruption cannot leave the setting changed.
-    reply = (await client.pipeline([*before, ("FLUSHALL", *options), *after]))[len(before)]
+    reply = (await client.pipeline([*before, (OWN_FLUSH, *options), *after]))[len(before)]
     if isinstance(reply, ReplyError):
         raise reply

@@ -29,6 +29,11 @@ def parse_flushes(texts: Iterable[str]) -> list[Flush]:
     return flushes
 
 
+def own_flushes(texts: Iterable[str]) -> list[int]:
+    """Returns the seconds at which a restore or a migration deleted the keys that it replaced."""
+    return [int(second) for text in texts for second in re.findall(r"\b([1-9]\d{9}) OWN\b", text)]
+
+
 def way_back(second: int, *options: str) -> str:
     """``second`` is the last one before a flush. The restore gives up all later writes, so the user must decide."""
     return tr(

@@ -7,6 +7,7 @@ import pytest
 from tests.bash import call, info
 
 from redkeep.backup.backups import complete_backups, host_of, short
+from redkeep.keys.flushing import OWN_FLUSH
 
 A, B, C, R = (letter * 40 for letter in "abcd")
 
@@ -126,10 +127,11 @@ def resp(*words):
     [
         (resp(b"flushall"), ["1700000000 FLUSHALL"]),
         (b"#TS:1700000005\r\n" + resp(b"MULTI") + resp(b"FlushDb", b"ASYNC"), ["1700000005 FLUSHDB"]),
+        (resp(OWN_FLUSH.encode(), b"ASYNC"), ["1700000000 OWN"]),
         (resp(b"DEL", b"flushall") + resp(b"SET", b"flushdb", b"\0" * 100_000), []),
         (resp(b"SET", b"key", b"*1\nflushall"), []),
     ],
-    ids=["first piece", "in a transaction", "keys", "a value"],
+    ids=["first piece", "in a transaction", "of a restore", "keys", "a value"],
 )
 def test_only_commands_count_as_flushes(commands, found, tmp_path):
     (tmp_path / "piece").write_bytes(commands + b"#TS:1700000009\r\n")

@@ -1,7 +1,10 @@
 # ---------------------------------------------------------------- the seconds of FLUSHALL and FLUSHDB
-# model/flushes.py reads the lines SECOND COMMAND. A server writes #TS:SECOND before the first command of each second.
+# model/flushes.py reads the lines SECOND COMMAND, and SECOND OWN.
+# A server writes #TS:SECOND before the first command of each second.
 
 MAX_FLUSHES=100
+# Redkeep sends its own flush in this spelling (keys/flushing.py), and servers append a command as they got it.
+OWN_FLUSH=fLuShAlL
 
 # find_flushes SECOND: reads commands from standard input. Prints a line for each flush, and then "stamp SECOND" for the
 # end of the input. The argument is the second at its start. A key named flushall is never the first word of a command.
@@ -11,7 +14,11 @@ find_flushes() {
         while IFS= read -r line; do
             case ${line^^} in
                 '#TS:'[1-9]?????????) ! is_number "${line#*:}" || second=${line#*:} ;;
-                FLUSHALL | FLUSHDB) [[ $second_before != \*[12] || $before != "\$${#line}" ]] || echo "$second ${line^^}" ;;
+                FLUSHALL | FLUSHDB)
+                    if [[ $second_before == \*[12] && $before == "\$${#line}" ]]; then
+                        if [ "$line" = $OWN_FLUSH ]; then echo "$second OWN"; else echo "$second ${line^^}"; fi
+                    fi
+                    ;;
             esac
             second_before=$before before=$line
         done
