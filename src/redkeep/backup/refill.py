@@ -22,6 +22,7 @@ from redkeep.model.slots import in_ranges
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.refill import Refill
+from redkeep.planning.switchover import is_primary
 from redkeep.run.context import Context
 from redkeep.run.session import Session
 
@@ -73,10 +74,10 @@ def _require_modules(deployment: Session, state: State, source: _Source) -> None
 
 
 def _second_to_restore(state: State, catalog: Catalog, refill: Refill, newest: int) -> int:
-    """For a running primary of a Cluster, only the writes count that absent servers have stored."""
-    slots, view = frozenset(in_ranges(refill.slots)), state.observed.views.get(refill.node.name)
+    """For a running primary that others can have replaced, only the writes count that absent servers have stored."""
+    slots = frozenset(in_ranges(refill.slots))
     chains = [chain for chain in catalog.history[0].chains if chain.slots == slots]
-    if view and view.cluster and view.cluster.me.slots:
+    if state.desired.spec.mode != "standalone" and is_primary(state.observed, refill.node):
         present = tuple("." + name.replace(":", "-") for name in state.observed.views)
         return max((c.until for c in chains if not f".{c.name}".endswith(present)), default=0)
     return max((c.until for c in chains if c.until > newest - _SNAPSHOT_LEAD_S), default=newest)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from redkeep.messages import tr
@@ -25,7 +26,7 @@ async def newer_in_store(
 ) -> dict[int, str]:
     """Returns shard -> a sentence, unless its copy is known to have all that the store has.
 
-    Also judges the surviving primaries of a Cluster: behind a cut, the lost hosts can have replaced them.
+    Also judges the surviving primaries: behind a cut, the lost hosts can have replaced them.
     """
     if not deployment.spec.backup:
         return {}
@@ -66,8 +67,10 @@ async def newer_in_store(
 
 
 async def _unreplaced_until(deployment: Session, state: State, node: DesiredNode) -> int:
-    """For a Cluster's primary that misses servers of its shard, returns the first second of a failover to them; else 0."""
+    """For a primary that misses servers of its shard, returns the first second of a failover to them; else 0."""
     view = state.observed.views.get(node.name)
+    if view and view.role == "primary" and state.desired.spec.mode == "sentinel":
+        return _unreplaced_by_sentinels(state, node)
     if not (view and view.cluster and view.cluster.me.slots):
         return 0
     members = {n.announced: n.name for n in state.desired.all_servers if n.shard == node.shard}
@@ -82,6 +85,28 @@ async def _unreplaced_until(deployment: Session, state: State, node: DesiredNode
     pongs = replies.pong_times(await deployment.fleet.call(node, "CLUSTER", "NODES"))
     last = max(pongs.get(node_id, 0) for node_id in absent)
     return last and (last + deployment.spec.timing.detection_ms) // 1000
+
+
+def _unreplaced_by_sentinels(state: State, primary: DesiredNode) -> int:
+    """The Sentinels that still follow this primary were on its side of a cut, and know when it began."""
+    desired, observed = state.desired, state.observed
+    entries = {
+        name: entry
+        for name, entry in desired.sentinel_entries(observed.views).items()
+        if desired.at(entry.address) == primary
+    }
+    if not entries:  # a failover is possible at any time
+        return int(any(node.name not in observed.views for node in desired.all_servers))
+    answering = [node for node, _ in desired.answering_servers(observed)]
+    seconds = []
+    for name, entry in entries.items():
+        facts = observed.facts.get(desired.node(name).host)
+        now = time.time() + (facts.clock_offset if facts else 0)
+        for replica in entry.replica_details:
+            if desired.at(replica.address) not in answering:
+                silence_ms = replies.integer(replica.fields.get("last-ok-ping-reply", 0))
+                seconds.append(int(now + (desired.spec.timing.detection_ms - silence_ms) / 1000))
+    return max(seconds, default=0)
 
 
 def _slots(state: State, node: DesiredNode) -> tuple[SlotRange, ...]:
