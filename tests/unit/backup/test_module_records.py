@@ -4,6 +4,7 @@ import json
 import subprocess
 
 import pytest
+from tests.unit.backup.host import write
 
 from redkeep.backup.backups import complete_backups, unreadable_backups
 from redkeep.backup.modules import require_names
@@ -24,18 +25,20 @@ def encoded(*commands):
     ).encode()
 
 
-def recorded(folder, names):
+def recorded(folder, names, configured=True):
+    write(folder / "6379/conf/modules.conf", "loadmodule /a.so\n" * configured)
     (folder / "backup").write_text(script("backup"))
     (folder / "receipt").write_text(json.dumps(RECEIPT) + "\n")
     info = "# Server\nrun_id:1\n" + "".join(f"module:name={name},ver=7,api=1\n" for name in names)
     subprocess.run(
-        ["bash", "-c", '. ./backup; record_modules receipt "$1"', "bash", info], cwd=folder, check=True
+        ["bash", "-c", '. ./backup; BASE=. PORT=6379; record_modules receipt "$1"', "bash", info], cwd=folder, check=True
     )
     return json.loads((folder / "receipt").read_text())
 
 
 def test_only_a_receipt_with_modules_has_the_higher_format(tmp_path):
     assert recorded(tmp_path, BUILT_IN) == RECEIPT
+    assert recorded(tmp_path, ["built-in-later"], configured=False) == RECEIPT
     names = ["ReJSON", 'o/d"d &']
     receipt = recorded(tmp_path, [*names, *BUILT_IN])
     (backup,) = complete_backups([receipt])

@@ -80,3 +80,9 @@ any_aof_names() {
         printf '%s\n' "${manifest%.manifest}" "${manifest%.manifest}".*.rdb "${manifest%.manifest}".*.aof
     done
 }
+
+# began_directly NAME: reads a server's log from standard input. True if the server went straight from its previous file of
+# commands to this one. After appendonly yes, it renames a temporary file instead.
+began_directly() {
+    case $(grep -aF 'AOF incr file' | grep -aF " $1" | tail -n 1) in *"Creating AOF incr file $1 "*) ;; *) return 1 ;; esac
+}

@@ -60,18 +60,19 @@ note_position() {
 
 # require_caught_up KIND: waits until the open node has what its primary has now, for as long as it makes progress.
 require_caught_up() {
-    local info goal position last='' moved=$SECONDS
+    local info goal position last='' moved
+    moved=$(uptime_seconds)
     info=$(query_node INFO replication)
     if field_is role master "$info"; then return 0; fi
     read_field role "$info" || fail "$HOST:$PORT or its primary does not answer"
     goal=$(position_in "$(info_of_primary "$info")")
     # A command has just compared the offsets (snapshotsources.py), and can reach a primary that this script cannot.
     if [ -z "$goal" ] && [ "$1" != timer ]; then return 0; fi
-    while [ $((SECONDS - moved)) -lt "$QUERY_SECONDS" ] && [ -n "$goal" ]; do
+    while [ $(($(uptime_seconds) - moved)) -lt "$QUERY_SECONDS" ] && [ -n "$goal" ]; do
         info=$(query_node INFO replication)
         if has_reached "$goal" "$info"; then return 0; fi
         position=$(position_in "$info")
-        if [ "$position" != "$last" ] && [ "${position%,*}" = "${goal%,*}" ]; then last=$position moved=$SECONDS; fi
+        if [ "$position" != "$last" ] && [ "${position%,*}" = "${goal%,*}" ]; then last=$position moved=$(uptime_seconds); fi
         sleep 0.5
     done
     fail "the replica $HOST:$PORT is behind its primary, and does not catch up"

@@ -60,7 +60,7 @@ after_move() {
 # upload_writes NODE_FOLDER routine|"": uploads the new writes of a server, if that is its duty (source.sh).
 # Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
-    local node=$1 data=$1/data/appendonlydir folder lock now slots info primary nodes='' duty goal manifest base since ahead
+    local node=$1 data=$1/data folder lock now slots info primary nodes='' duty goal manifest base since ahead
     local has_contact=true
     if [ -e "$node/data/gate.resumes" ]; then return 0; fi # it is about to write a new base (resume/common.sh)
     open_node "$node"
@@ -68,13 +68,14 @@ upload_writes() {
     make_chain_folder "$node"
     exec {lock}>"$folder/lock"
     flock -w 50 "$lock" || fail "an earlier upload of the writes of $HOST:$PORT is still running"
+    if [ -e "$folder/id" ] && ! has_whole_records "$folder"; then forget_chain "$folder"; fi
     name=$(chain_name "$folder" "$PORT")
     now=$(now)
     info=$(query_node INFO)
     primary=$(info_of_primary "$info")
     if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
-    note_restart "$node/data" "$folder" "$info" "$now"
+    note_restart "$data" "$folder" "$info" "$now"
     slots=$(shard_slots "$nodes")
     note_slots "$folder" "$slots"
     duty=$(duty "$folder" "$info" "$primary" "$nodes" "$now") || duty=
@@ -90,14 +91,14 @@ upload_writes() {
     info=$(info_after_catching_up "$goal" "$info")
     BEHIND=$(note_position "$folder" $((now - AOF_DELAY_S)) "$goal" "$info")
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
-    [ -e "$data/appendonly.aof.manifest" ] || fail "$HOST:$PORT has no append-only file yet"
+    [ -e "$data/$AOF_MANIFEST" ] || fail "$HOST:$PORT has no append-only file yet"
     field_is role master "$info" || field_is master_link_status up "$info" ||
         fail "the replica $HOST:$PORT has no link to its primary"
-    manifest=$(<"$data/appendonly.aof.manifest")
+    manifest=$(read_manifest "$data") || record_failure "a part of the append-only file of $HOST:$PORT cannot be read"
     base=$(manifest_files b <<<"$manifest")
     case $base in
         *.rdb) ;;
-        appendonly.aof) # written by keep_snapshot in gate/disk.sh
+        "$AOF_SINGLE") # written by keep_snapshot in gate/disk.sh
             query_node BGREWRITEAOF >/dev/null
             return
             ;;
@@ -115,7 +116,7 @@ upload_writes() {
     fi
     if [ -e "$folder/id" ]; then
         # If the base, the server process and the slots are still the same, continue the current chain.
-        if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
+        if [ "$data/$AOF_FOLDER/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
             link_files "$data" "$folder" "$manifest"
             upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
             check_intact "$node" "$folder"
@@ -131,13 +132,13 @@ upload_writes() {
     rm -f "$folder"/{*.rdb,*.aof}
     if [ "$duty" = finish ]; then return 0; fi
     # If the clock was ahead, a restarted server appends to a file that still has timestamps in the future.
-    [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
+    [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(live_base_time "$data" "$base")" -ge "$ahead" ] || {
         query_node BGREWRITEAOF >/dev/null
         record_failure "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
     }
     link_files "$data" "$folder" "$manifest"
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
-    begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")" "$(fork_fields "$node/data" "$info" "$now" "$since" "$folder")"
+    begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")" "$(fork_fields "$data" "$info" "$now" "$since" "$folder")"
     upload_commands "$folder" "$(written_until "$folder" "$info" "$now")"
     check_intact "$node" "$folder"
     check_appending "$info"
@@ -154,6 +155,23 @@ leave_chain() {
 # forget_chain FOLDER: the store lacks the chain, or its times are wrong.
 forget_chain() { rm -f "$1"/{id,uploaded,earlier}; }
 
+# has_whole_records FOLDER: false if a power cut has left one of the chain's small files empty.
+has_whole_records() {
+    local file
+    for file in "$1"/{id,sent,source,name,uploaded}; do
+        if [ -e "$file" ] && [ ! -s "$file" ]; then return 1; fi
+    done
+}
+
+# lists_all_sent FOLDER: whether the file "uploaded" has the base, its receipt, and pieces for all bytes that were sent.
+# After a power cut it can lack lines. Their pieces would not be missed in the store, but deleted as leftovers.
+lists_all_sent() {
+    awk -F '[-;]' -v sent="$(<"$1/sent")" '
+        $1 == "base.rdb.gz" || $1 == "chain.json" { found++ }
+        $1 ~ /^[0-9]+$/ && $1 + 0 <= reached + 0 && $2 + 0 > reached + 0 { reached = $2 }
+        END { exit !(found == 2 && sent ~ /^[0-9]+$/ && reached + 0 >= sent + 0) }' "$1/uploaded" 2>/dev/null
+}
+
 # was_compared FOLDER NOW: whether the chain was compared with this store a short time ago, and nothing has failed since.
 was_compared() {
     local second store
@@ -167,7 +185,7 @@ was_compared() {
 compare_with_store() {
     local folder=$1 missing start end size
     [ "$(cat "$folder/store" 2>/dev/null || echo "${STORE-}")" = "${STORE-}" ] || { forget_chain "$folder" && return; }
-    list_objects "chains/$name/$(<"$folder/id")" >"$TEMP/stored"
+    list_objects "chains/$name/$(<"$folder/id")" >"$TEMP/stored" || list_failed
     if [ ! -e "$folder/name" ]; then # a chain from before an upgrade: take the list from the store
         {
             grep -E '^(base\.rdb\.gz|chain\.json);[1-9]' "$TEMP/stored"
@@ -175,8 +193,11 @@ compare_with_store() {
                 [ "$end" -gt "$(<"$folder/sent")" ] || echo "$start-$end-$size"
             done
         } >"$folder/uploaded"
-        [ "$(grep -c '^[bc]' "$folder/uploaded")" = 2 ] || { forget_chain "$folder" && return; }
         echo "$name" >"$folder/name"
+    fi
+    if ! lists_all_sent "$folder"; then
+        forget_chain "$folder"
+        return
     fi
     missing=$(grep -m 1 -vxFf "$TEMP/stored" "$folder/uploaded")
     [ -z "$missing" ] || touch "$BASE/backup/doubted"
@@ -257,27 +278,28 @@ upload_commands() {
 # base directly follows them. SOURCE is the server's run ID and hash slots. If either has changed, the files might no
 # longer match the chain: nothing is kept, and only the end before a planned restart is uploaded.
 end_chain() {
-    local data=$1 folder=$2 manifest=$3 source=$4 file ended
+    local data=$1 folder=$2 manifest=$3 source=$4 file ended first
     ended=$(ended_folder "$PORT")
     for file in $(manifest_files i <<<"$manifest"); do rm -f "$folder/$file"; done # these belong to the next chain
     if [ "$source" = "$(<"$folder/source")" ] && [ -n "$(command_files "$folder")" ]; then
         file=$(command_files "$folder" | tail -n 1)
         [ "$(command_bytes "$folder")" -le "$(<"$folder/sent")" ] || upload_commands "$folder" $(($(stat -c %Y "$folder/$file") - 1))
-        if [ "$(manifest_files i <<<"$manifest" | aof_number)" = $(($(aof_number <<<"$file") + 1)) ] &&
+        first=$(manifest_files i <<<"$manifest" | head -n 1)
+        if [ "$(commands_number "$first")" = $(($(commands_number "$file") + 1)) ] &&
             [ ! -e "$folder/hole" ] && has_room "$folder"; then
             rm -rf "$ended"
-            mkdir -p "$ended"/{chain,next}/appendonlydir
-            mv "$folder"/{*.rdb,*.aof} "$ended/chain/appendonlydir"
+            mkdir -p "$ended"/{chain,next}/"$AOF_FOLDER"
+            mv "$folder"/{*.rdb,*.aof} "$ended/chain/$AOF_FOLDER"
             file=$(manifest_files b <<<"$manifest")
-            ln "$data/$file" "$ended/next/appendonlydir/$file" || exit 1
+            link_as_service "$data/$AOF_FOLDER/$file" "$ended/next/$AOF_FOLDER/$file" || exit 1
             echo "$name" >"$ended/name"
             # Equal keys at both ends say nothing about the seconds in which the file was off, or the replica behind.
-            if [ -n "$BEHIND" ] || ! follows_directly "${data%/*}" "$(manifest_files i <<<"$manifest" | head -n 1)"; then
+            if [ -n "$BEHIND" ] || ! began_directly "$first" < <(log_tail "$data"); then
                 sed -n 's/.*-\([0-9]*\)\.aof\.gz;.*/\1/p' "$folder/uploaded" | sort -n | tail -n 1 >"$ended/until"
             fi
             mv "$folder/id" "$ended/id"
         fi
-    elif [ "$(timeout 5 head -c 40 "${data%/*}/gate.saved" 2>/dev/null) ${source#* }" = "$(<"$folder/source")" ]; then
+    elif [ "$(run_as_service timeout 5 head -c 40 "$data/gate.saved" 2>/dev/null) ${source#* }" = "$(<"$folder/source")" ]; then
         # After a planned restart, no other file of this server has these seconds (resume/common.sh).
         file=$(command_files "$folder" | tail -n 1)
         if [ -n "$file" ] && [ "$(command_bytes "$folder")" -gt "$(<"$folder/sent")" ]; then

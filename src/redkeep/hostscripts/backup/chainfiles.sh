@@ -27,27 +27,55 @@ note_slots() {
 # chain_name FOLDER PORT: prints the NAME of the chain in FOLDER. Chains from before an upgrade have no such file.
 chain_name() { if [ -e "$1/name" ]; then printf '%s\n' "$(<"$1/name")"; else echo "$HOST-$2"; fi; }
 
+# read_manifest DATA: prints the manifest in a server's data folder.
+read_manifest() { run_as_service timeout 10 head -c 1M "$1/$AOF_MANIFEST"; }
+
+# link_as_service FILE LINK: makes a hard link in a folder of root. The servers' user makes it in a folder of its own, so
+# FILE cannot lead to what that user may not reach. Root then takes it out of there, and only afterwards examines it.
+# Status 2: it is no regular file of that user.
+link_as_service() {
+    local staging=${2%/*}/linking taken=${2%/*}/linked owner='' status=1
+    if [ -n "$(as_service)" ]; then owner=$(id -u "$SERVICE_USER"); fi
+    rm -rf "$staging" "$taken"
+    if mkdir "$staging" && give_to_service "$staging" && (cd "$staging" && run_as_service ln -PT "$1" file) &&
+        mv -T "$staging/file" "$taken"; then
+        if [ -L "$taken" ] || [ ! -f "$taken" ] || { [ -n "$owner" ] && [ "$(stat -c %u "$taken")" != "$owner" ]; }; then
+            status=2
+        elif mv -fT "$taken" "$2"; then
+            status=0
+        fi
+    fi
+    rm -rf "$staging" "$taken"
+    return $status
+}
+
 # link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
 link_files() {
-    local data=$1 folder=$2 manifest=$3 file
+    local data=$1 folder=$2 manifest=$3 file status
     for file in $(manifest_files bi <<<"$manifest"); do
-        [ "$data/$file" -ef "$folder/$file" ] || ln -f "$data/$file" "$folder/$file" || {
-            # A rewrite deletes old files only after it has replaced the manifest.
-            [ "$(<"$data/appendonly.aof.manifest")" != "$manifest" ] ||
-                record_failure "a part of the append-only file of $HOST:$PORT cannot be read"
-            exit 1
-        }
-        [ -f "$folder/$file" ] && [ ! -L "$folder/$file" ] || fail "not a regular file: $data/$file"
+        if [ "$data/$AOF_FOLDER/$file" -ef "$folder/$file" ] && [ ! -L "$folder/$file" ]; then continue; fi
+        link_as_service "$data/$AOF_FOLDER/$file" "$folder/$file"
+        status=$?
+        if [ $status = 2 ]; then fail "not a regular file: $data/$AOF_FOLDER/$file"; fi
+        if [ $status = 0 ]; then continue; fi
+        # A rewrite deletes old files only after it has replaced the manifest.
+        if [ "$(read_manifest "$data")" != "$manifest" ]; then exit 1; fi
+        record_failure "a part of the append-only file of $HOST:$PORT cannot be read"
     done
-    [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server has just started an AOF rewrite; the upload is tried again in a minute"
+    if [ "$(read_manifest "$data")" != "$manifest" ]; then
+        fail "the server has just started an AOF rewrite; the upload is tried again in a minute"
+    fi
 }
 
 # base_time FILE: prints the time at which the server began to write this base. That is the RDB field "ctime"
-# (hexadecimal 6374696d65), a 32-bit little-endian number.
+# (hexadecimal 6374696d65), a 32-bit little-endian number. The file - is standard input.
 base_time() {
     [[ $(head -c 200 "$1" | od -An -v -tx1 | tr -d ' \n') =~ 056374696d65c2(..)(..)(..)(..) ]] &&
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
 }
+
+# live_base_time DATA NAME: the same for a base in a server's data folder.
+live_base_time() { run_as_service timeout 10 head -c 200 "$1/$AOF_FOLDER/$2" | base_time -; }
 
 # command_files FOLDER: prints the names of the files with commands, in their order. Most chains have one.
 # shellcheck disable=SC2010 # only ls sorts by number; manifest_files has checked the names
@@ -59,9 +87,6 @@ command_files() {
         echo "${files[0]##*/}"
     fi
 }
-
-# The sequence number of the first incremental AOF name on standard input.
-aof_number() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 
 # command_bytes FOLDER: prints the size of the chain's commands.
 command_bytes() {

@@ -16,10 +16,11 @@ clock_ahead() {
     [ ! -e "$folder/clock" ] || read -r last last_up <"$folder/clock"
     [ "${last_up:-0}" -le "$up" ] || last_up=-600 # the host was rebooted
     [ ! -e "$folder/ahead" ] || read -r ahead run <"$folder/ahead"
+    if [ -s "$folder/set-back" ]; then correct_limit "$folder" "$now" "$up"; fi
     if [ "$now" -lt "${last:-0}" ]; then
         if [ -e "$folder/id" ]; then
-            printf '{"name": "%s", "chain": "%s", "limit": %d, "version": 1}\n' "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1)) >"$TEMP/limit"
-            store_file "$TEMP/limit" "chains/$name/$(<"$folder/id")/limit.json" || store_failed
+            store_limit "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1))
+            replace_record "$folder/set-back" "$name $(<"$folder/id") $last ${last_up:-0}"
             rm -f "$folder"/{*.rdb,*.aof}
         fi
         forget_chain "$folder"
@@ -29,4 +30,22 @@ clock_ahead() {
     [ -z "$ahead" ] || echo "$ahead $run_id" >"$folder/ahead"
     echo "$now $up" >"$folder/clock"
     echo "$ahead"
+}
+
+# store_limit NAME ID SECOND: records the last second of a chain that can be restored.
+store_limit() {
+    printf '{"name": "%s", "chain": "%s", "limit": %d, "version": 1}\n' "$@" >"$TEMP/limit"
+    store_file "$TEMP/limit" "chains/$1/$2/limit.json" || store_failed
+}
+
+# correct_limit FOLDER NOW UPTIME: if the clock agrees again, within a minute, with that before it was set back, then it
+# was behind in between. The limit from that time would hide the whole chain, whose times are right.
+correct_limit() {
+    local chain id last last_up error
+    read -r chain id last last_up <"$1/set-back"
+    error=$(($2 - last - ($3 - last_up)))
+    if [ "${error#-}" -le 60 ]; then
+        store_limit "$chain" "$id" $((last - 1))
+        rm "$1/set-back"
+    fi
 }

@@ -114,9 +114,17 @@ folder_with_room() {
 
 # Prints the words that must come before a command so that it runs as the service user.
 as_service() {
-    [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
+    [ "$EUID" != 0 ] || [ -z "${SERVICE_USER-}" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
 }
+
+# run_as_service COMMAND...: the servers' user can make any path in a data folder a link to files that only root may read.
+# So only that user opens such a path.
+# shellcheck disable=SC2046 # as_service prints a list of words
+run_as_service() { $(as_service) "$@"; }
+
+# give_to_service PATH...: only for what root has just made in a folder of its own.
+give_to_service() { if [ -n "$(as_service)" ]; then chown -h "$SERVICE_USER" "$@"; fi; }
 
 # tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
 tee_sha256() {
@@ -138,14 +146,13 @@ has_memory_for() {
     [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((($1 * ${LOAD_PERCENT:-125} / 100 + ${LOAD_SPARE_MIB:-0}) << 10)) ]
 }
 
-# run_checker rdb|aof: lets the engine's own checker read standard input. The server is that checker if its name says so.
+# run_checker rdb|aof [FILE]: lets the engine's own checker read the file, or standard input. The server is that checker if
+# its name says so.
 run_checker() {
-    local run_as
-    run_as=$(as_service)
-    [ -z "$run_as" ] || [ ! -p /dev/stdin ] || chown "$SERVICE_USER" /dev/stdin
-    # shellcheck disable=SC2086,SC2016 # $run_as is a list of words
-    env -i PATH="$PATH" LC_ALL=C $run_as "$BASH" -c 'exec -a "$0" "$1" /dev/stdin' \
-        "redis-check-$1,valkey-check-$1" "$SERVER" 2>&1 | tail -c 4000
+    if [ $# = 1 ] && [ -p /dev/stdin ] && [ -n "$(as_service)" ]; then chown "$SERVICE_USER" /dev/stdin; fi
+    # shellcheck disable=SC2046,SC2016 # as_service prints a list of words
+    env -i PATH="$PATH" LC_ALL=C $(as_service) "$BASH" -c 'exec -a "$0" "$1" "$2"' \
+        "redis-check-$1,valkey-check-$1" "$SERVER" "${2:-/dev/stdin}" 2>&1 | tail -c 4000
 }
 
 is_id() { [[ $1 =~ ^[0-9]{8}-[0-9]{6}$ ]]; }

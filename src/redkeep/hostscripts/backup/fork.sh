@@ -9,12 +9,12 @@ fork_fields() {
     local data=$1 info=$2 now=$3 since=$4 live=$3 promoted file text lost=''
     ! read_number uptime_in_seconds "$info" || live=$((now - VALUE))
     if ! field_is second_repl_offset -1 "$info"; then
-        promoted=$(timeout 10 tail -c 4M "$data/server.log" 2>/dev/null | grep -aE 'Setting secondary replication ID|replication ID changed to' |
+        promoted=$(log_tail "$data" | grep -aE 'Setting secondary replication ID|replication ID changed to' |
             tail -n 1 | grep -aoE '[0-9]+ [A-Za-z]{3} [0-9]{4} [0-9:]{8}') && promoted=$(date -d "$promoted" +%s) || promoted=$now
         [ "$promoted" -le "$live" ] || live=$((promoted < now ? promoted : now))
     fi
     for file in "$data"/kept/[0-9]*/record; do
-        text=$'\n'$(timeout 10 head -c 1000 "$file" 2>/dev/null | tr '=' :)
+        text=$'\n'$(run_as_service timeout 10 head -c 1000 "$file" 2>/dev/null | tr '=' :)
         field_is reason rollback "$text" || field_is reason damaged "$text" || continue
         read_number kept "$text" && [ "$VALUE" -gt "$since" ] || continue
         lost+="${lost:+, }[$((10#0$(number_field from "$text"))), $((10#$VALUE - 1))]"

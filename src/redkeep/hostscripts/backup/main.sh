@@ -106,7 +106,7 @@ trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP" "$BASE/backup/running-$$"'
 trap 'exit 130' HUP INT TERM
 
 case ${1-} in # a copy of a host stores nothing (gate/address.sh)
-    due | writes) ! grep -qsx address "$BASE"/*/data/gate.waits || exit 0 ;;
+    due | writes) ! run_as_service grep -qsx address "$BASE"/*/data/gate.waits || exit 0 ;;
 esac
 case ${1-} in
     due | writes) SCHEDULED=$1 require_directory ;;

@@ -2,8 +2,10 @@
 # The receipt of a server with modules has the format 2, and "modules": "NAME=VERSION ...". backup/modules.py reads it.
 #include lib/modules.sh
 
-# modules_in INFO: prints NAME=VERSION for each module, on one line. Leaves out BUILT_IN of model/modules.py.
+# modules_in INFO: prints NAME=VERSION for each module of the open node, on one line. Leaves out BUILT_IN of
+# model/modules.py. Without the key "modules", it prints nothing: an engine can have built-in modules that we do not know.
 modules_in() {
+    if [ -z "$(module_lines "$BASE/$PORT")" ]; then return 0; fi
     sed -n 's/^module:name=\([^,]*\),ver=\(-\{0,1\}[0-9]\{1,10\}\).*/\1,\2/p' <<<"$1" | sed '/^\(vectorset\|lua\),/d' |
         tr -c 'A-Za-z0-9_.,\n-' _ | tr , = | sort | paste -sd ' '
 }

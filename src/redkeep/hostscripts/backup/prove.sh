@@ -11,22 +11,23 @@ fetch() { store cat "backup:$1/$2.rdb.gz"; }
 # An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure might be caused by this
 # host or the network.
 prove() {
-    local id=$1 name=$2 line pipe_fd unread checked expected reader checker bytes SERVER CLI KEYS='' EXPIRED='' LOAD_ERROR=''
+    local id=$1 name=$2 mode=${3-} node modules lines obstacle='' expected bytes pipe_fd reader unread by
+    local SERVER CLI KEYS='' EXPIRED='' LOAD_ERROR=''
     begin_work "$name"
     note_progress verification 0 -
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
-    [ -z "$(newer_format "$TEMP/receipt")" ] || record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"
-    expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
-    bytes=$(sed -n 's/.*"bytes": *\([0-9]*\).*/\1/p' "$TEMP/receipt")
-    local node modules obstacle=''
-    node=$(node_with_most_modules) modules=$(recorded_modules "$TEMP/receipt")
+    if [ -n "$(newer_format "$TEMP/receipt")" ]; then record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"; fi
+    expected=$(values_of sha256 <"$TEMP/receipt") bytes=$(values_of bytes <"$TEMP/receipt")
+    modules=$(recorded_modules "$TEMP/receipt")
+    node=$(node_with_most_modules)
+    lines=$(temporary_modules "$node")
     # shellcheck source=/dev/null
     SERVER=$(. "$node/conf/gate.env" && echo "$SERVER") CLI=$(. "$node/conf/gate.env" && echo "${CLI-}")
     true >"$TEMP/server.log"
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     {
-        STAGE=verification STAGE_BYTES=$bytes fetch "$id" "$name" | unpack "$TEMP/sum" | "$TEE" "$TEMP/server/dump.rdb" | {
+        STAGE=verification STAGE_BYTES=${bytes#-} fetch "$id" "$name" | unpack "$TEMP/sum" | "$TEE" "$TEMP/server/dump.rdb" | {
             run_checker rdb >"$TEMP/checked"
             echo $? >"$TEMP/checker-status"
             cat >/dev/null
@@ -35,7 +36,7 @@ prove() {
     reader=$!
     exec {pipe_fd}<"$TEMP/server/dump.rdb"
     # The checker skips the data of modules, and so accepts files that no server loads.
-    if [ "${3-}" != only-check ] || [ -n "$modules" ]; then load_keys "$(temporary_modules "$node")"; fi
+    if [ "$mode" != only-check ] || [ -n "$modules" ]; then load_keys "$lines"; fi
     if [ -n "$modules" ]; then obstacle=$(module_obstacle "$modules"); fi
     if [ -n "$obstacle" ] && [ -n "${SCHEDULED-}" ]; then # the timer tries every five minutes, so it reads no further
         exec {pipe_fd}<&-
@@ -43,38 +44,61 @@ prove() {
         record_failure "$id/$name: $obstacle"
     fi
     unread=$(wc -c <&"$pipe_fd")
-    if wait $reader; then
-        [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || revoke_proof "$id" "$name" "the stored snapshot differs from what the server sent"
-    elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
-        revoke_proof "$id" "$name" "the snapshot is damaged in the store: a part of it cannot be decrypted"
-    else
-        record_failure "$id/$name could not be read: $(store_error)"
-    fi
-    if [ -n "$obstacle" ] && ! { [ "${3-}" = only-check ] && is_short_of_memory; }; then record_failure "$id/$name: $obstacle"; fi
-    [ -z "$KEYS" ] || [ "$unread" -le 40 ] || LOAD_ERROR="the server stopped early"
-    [ -z "$LOAD_ERROR" ] || record_failure "a temporary server does not load $id/$name: $LOAD_ERROR"
-    checker=$(<"$TEMP/checker-status")
-    checked=$(sed -n 's/^\[info\] \([0-9]*\) keys read$/\1/p' "$TEMP/checked" | tail -n 1)
-    # A script in place of the server's program has no checker.
-    if [ -n "$KEYS" ] && ! grep -qa 'RDB ERROR DETECTED' "$TEMP/checked"; then
-        write_proof "$id" "$name" $((KEYS + EXPIRED)) load || store_failed
-        if [ "${3-}" != only-check ]; then (summarize "$id" "$name" "$KEYS" "$EXPIRED") >/dev/null 2>&1 </dev/null; fi
-    elif [ -n "$modules" ] && [ "$checker" = 0 ] && is_number "$checked"; then # enough for a safety backup, but no proof
-        printf '{"keys": %s, "by": "nothing"}\n' "$checked" >"$TEMP/proof"
-    elif [ "$checker" = 0 ] && is_number "$checked"; then
-        write_proof "$id" "$name" "$checked" checker || store_failed
-    else
-        record_failure "the engine's checker does not accept $id/$name: $(checker_error)"
-    fi
+    wait $reader
+    require_sent_bytes "$id" "$name" $? "$expected"
+    if [ "$mode" = only-check ] && is_short_of_memory; then obstacle=''; fi
+    if [ -n "$obstacle" ]; then record_failure "$id/$name: $obstacle"; fi
+    if [ -n "$KEYS" ] && [ "$unread" -gt 40 ]; then LOAD_ERROR="the server stopped early"; fi
+    if [ -n "$LOAD_ERROR" ]; then record_failure "a temporary server does not load $id/$name: $LOAD_ERROR"; fi
+    if ! by=$(verified_by "$modules"); then record_failure "the engine's checker does not accept $id/$name: $(checker_error)"; fi
+    case $by in
+        load)
+            write_proof "$id" "$name" $((KEYS + EXPIRED)) load "$lines" || store_failed
+            if [ "$mode" != only-check ]; then (summarize "$id" "$name" "$KEYS" "$EXPIRED") >/dev/null 2>&1 </dev/null; fi
+            ;;
+        checker) write_proof "$id" "$name" "$(checked_keys)" checker || store_failed ;;
+        nothing) printf '{"keys": %s, "by": "nothing"}\n' "$(checked_keys)" >"$TEMP/proof" ;;
+    esac
     cat "$TEMP/proof"
 }
 
-# checker_error: prints the checker's complaint, or its program if it said nothing.
-checker_error() {
-    { echo "$SERVER" && grep -aA 1 -m 1 'ERROR DETECTED' "$TEMP/checked" || cat "$TEMP/checked"; } | tail -n 1 | tr -cd ' -~'
+# require_sent_bytes ID NAME STATUS SHA256: ends the script unless the download, which had this status, has that checksum.
+require_sent_bytes() {
+    if [ "$3" = 0 ]; then
+        if [ "$(cut -c -64 "$TEMP/sum")" != "$4" ]; then revoke_proof "$1" "$2" "the stored snapshot differs from what the server sent"; fi
+    elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
+        revoke_proof "$1" "$2" "the snapshot is damaged in the store: a part of it cannot be decrypted"
+    else
+        record_failure "$1/$2 could not be read: $(store_error)"
+    fi
 }
 
-# load_keys: lets a temporary server read the pipe. Sets KEYS and EXPIRED, or LOAD_ERROR; or nothing if memory is short.
+# verified_by MODULES: prints load, checker or nothing, from KEYS and the checker's report. Fails if the checker objects.
+# "nothing" is a snapshot with modules that only the checker has read: enough for a safety backup, but no proof.
+verified_by() {
+    # A script in place of the server's program has no checker.
+    if [ -n "$KEYS" ] && ! grep -qa 'RDB ERROR DETECTED' "$TEMP/checked"; then
+        echo load
+    elif [ "$(<"$TEMP/checker-status")" != 0 ] || ! is_number "$(checked_keys)"; then
+        return 1
+    elif [ -n "$1" ]; then
+        echo nothing
+    else
+        echo checker
+    fi
+}
+
+checked_keys() { sed -n 's/^\[info\] \([0-9]*\) keys read$/\1/p' "$TEMP/checked" | tail -n 1; }
+
+# checker_error: prints the checker's complaint, or its program if it said nothing.
+checker_error() {
+    {
+        echo "$SERVER"
+        grep -aA 1 -m 1 'ERROR DETECTED' "$TEMP/checked" || cat "$TEMP/checked"
+    } | tr -cd ' -~\n' | grep '[^ ]' | tail -n 1
+}
+
+# load_keys MODULE_LINES: lets a temporary server read the pipe. Sets KEYS and EXPIRED, or LOAD_ERROR; or nothing if memory is short.
 #
 # The server listens on a private socket, and is stopped as soon as it logs the number of keys.
 # Redis functions in a snapshot run while it loads and can log anything, so only numbers are read from the log. A
@@ -129,11 +153,11 @@ load_keys() {
     if [ -n "$KEYS" ]; then kill -STOP $SERVER_PID; else kill -9 $SERVER_PID; fi 2>/dev/null
 }
 
-# write_proof ID NAME KEYS load|checker
+# write_proof ID NAME KEYS load|checker [MODULE_LINES]
 write_proof() {
     printf '{"id": "%s", "name": "%s", "proved": "%s", "keys": %s, "by": "%s", "version": 1}\n' \
         "$1" "$2" "$(utc %Y-%m-%dT%H:%M:%SZ)" "$3" "$4" >"$TEMP/proof"
-    if [ -n "$(loaded_modules)" ]; then sed -i 's/"version"/"with_modules": true, &/' "$TEMP/proof"; fi
+    if [ -n "${5-}" ]; then sed -i 's/"version"/"with_modules": true, &/' "$TEMP/proof"; fi
     store_file "$TEMP/proof" "$1/$2.proof.json"
 }
 

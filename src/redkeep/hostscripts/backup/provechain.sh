@@ -4,61 +4,90 @@
 # that followed it into another. Both must have the same keys, unless there was a full resynchronization in between.
 # Without memory for that, the engine's checkers read the files. That gives no proof, which would extend the chain.
 prove_chain() {
-    local file ended name id needed next replayed proved
+    local ended name id needed modules lines next replayed proved DIGEST
     ended=$(ended_folder "$1")
-    [ -e "$ended/id" ] && ! changed_within 3600 "$ended/tried" || return 0
-    has_room "$ended" || { rm -rf "$ended" && return 1; }
+    if [ ! -e "$ended/id" ] || changed_within 3600 "$ended/tried"; then return 0; fi
+    # Releases give these folders to the servers' user, and leave them so after a failure.
+    if ! has_room "$ended" || { [ -e "$ended/chain" ] && [ ! -O "$ended/chain" ]; }; then
+        rm -rf "$ended"
+        return 1
+    fi
     open_node "$BASE/$1"
     needed=$(number_field used_memory "$(query_node INFO)") || fail "$HOST:$1 does not report how much memory it uses"
     touch "$ended/tried"
-    id=$(<"$ended/id")
-    name=$(chain_name "$ended" "$1")
-    cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
-        record_failure "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
-    cmp -s -n "$(cat "$ended"/chain/appendonlydir/*.aof | wc -c)" \
-        <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && command_files . | xargs cat) ||
-        record_failure "the commands of chain $name/$id are not in the store as the server wrote them"
-    next=$(base_time "$ended"/next/appendonlydir/*.rdb)
-    local modules lines
+    id=$(<"$ended/id") name=$(chain_name "$ended" "$1")
     modules=$(cat "$BASE/backup/chain-$1/modules" 2>/dev/null) lines=$(temporary_modules "$BASE/$1")
-    if [ -n "$modules" ] && ! has_memory_for $((needed >> 20)); then
+    next=$(base_time "$ended/next/$AOF_FOLDER"/*.rdb)
+    require_stored_chain "$name/$id" "$ended/chain/$AOF_FOLDER"
+    if has_memory_for $((needed >> 20)); then
+        proved=$((next - 1))
+        if [ -e "$ended/until" ]; then proved=$(<"$ended/until"); fi
+        digest_of "$ended/chain" "$lines" "$modules"
+        replayed=$DIGEST
+        digest_of "$ended/next" "$lines" "$modules"
+        rm -rf "$ended"
+        if [ "$replayed" != "$DIGEST" ]; then
+            fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
+        fi
+        printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" "${proved:-0}" >"$TEMP/proof"
+        store_file "$TEMP/proof" "chains/$name/$id/proof.json" || store_failed
+    elif [ -n "$modules" ]; then
         rm -rf "$ended"
         record_failure "$name/$id: only a server can verify the data of modules, and $HOST has no free memory for a second copy of the keys"
-    fi
-    if ! has_memory_for $((needed >> 20)); then
-        for file in "$ended"/chain/appendonlydir/*.{rdb,aof}; do
-            run_checker "${file##*.}" <"$file" >"$TEMP/checked" ||
-                record_failure "the engine's checker does not accept $name/$id: $(checker_error)"
-        done
+    else
+        check_chain "$ended/chain" >"$TEMP/checked" || record_failure "the engine's checker does not accept $name/$id: $(checker_error)"
         rm -rf "$ended"
-        echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
-        return
     fi
-    proved=$((next - 1))
-    [ ! -e "$ended/until" ] || proved=$(<"$ended/until")
-    digest_of "$ended/chain" "$lines" "$modules" && replayed=$DIGEST && digest_of "$ended/next" "$lines" "$modules" || exit 1
-    rm -rf "$ended"
-    [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
-    printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" "${proved:-0}" >"$TEMP/proof"
-    store_file "$TEMP/proof" "chains/$name/$id/proof.json" || store_failed
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
 }
 
-# digest_of FOLDER: loads FOLDER/appendonlydir into a temporary server, and sets DIGEST to the digest of all keys.
-# Two more arguments: the lines that load modules, and the modules that the server must have.
-digest_of() {
-    local file port=$((20000 + RANDOM % 10000)) secret count=0
-    secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
-    for file in "$1"/appendonlydir/*.rdb; do echo "file ${file##*/} seq 1 type b"; done >"$TEMP/manifest"
-    for file in $(command_files "$1/appendonlydir"); do echo "file $file seq $((++count)) type i"; done >>"$TEMP/manifest"
-    if [ -n "$3" ]; then
-        masking_command >"$TEMP/masking" && mv -T "$TEMP/masking" "$1/appendonlydir/masking" || exit
-        echo "file masking seq $((++count)) type i" >>"$TEMP/manifest"
+# require_stored_chain NAME/ID FOLDER: ends the script unless the store has the bytes of the files in FOLDER.
+require_stored_chain() {
+    if ! cmp -s <(store cat "backup:chains/$1/base.rdb.gz" | gzip -dc) "$2"/*.rdb; then
+        record_failure "the base of chain $1 is not in the store as the server wrote it: $(store_error)"
     fi
-    mv "$TEMP/manifest" "$1/appendonlydir/appendonly.aof.manifest"
-    [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] || chown -R --no-dereference "$SERVICE_USER" "$1"
+    if ! cmp -s -n "$(command_bytes "$2")" <(appended "$1") <(cd "$2" && command_files . | xargs cat); then
+        record_failure "the commands of chain $1 are not in the store as the server wrote them"
+    fi
+}
+
+# check_chain FOLDER: prints the reports of the engine's checkers. The commands need a manifest: before 7.2.5, the checker
+# takes any file with a line that begins with "file" for one (redis/redis#12958). The base is not in that manifest,
+# because the checker of Valkey 9.1.0 would take it for damaged commands.
+check_chain() {
+    local base=("$1/$AOF_FOLDER"/*.rdb)
+    run_checker rdb <"${base[0]}" || return
+    make_server_folder "$1" i
+    (cd "${1%/*}/server" && run_checker aof "$AOF_MANIFEST")
+}
+
+# make_server_folder FOLDER bi|i [masked]: makes the data folder "server" beside FOLDER, with links to its files of these
+# types. The servers' user gets it, so root only deletes it afterwards. The linked files keep their owner.
+make_server_folder() {
+    local files=$1/$AOF_FOLDER server=${1%/*}/server file count=0 own=()
+    rm -rf "$server" && mkdir -p "$server/$AOF_FOLDER" && ln "$files"/* "$server/$AOF_FOLDER" || exit
+    {
+        if [ "$2" = bi ]; then
+            for file in "$files"/*.rdb; do manifest_line "${file##*/}" 1 b; done
+        fi
+        for file in $(command_files "$files"); do manifest_line "$file" $((++count)) i; done
+        if [ -n "${3-}" ]; then
+            own=("$server/$AOF_FOLDER/masking")
+            masking_command >"${own[0]}" || exit
+            manifest_line masking $((++count)) i
+        fi
+    } >"$server/$AOF_MANIFEST" || exit
+    give_to_service "${own[@]}" "$server/$AOF_MANIFEST" "$server/$AOF_FOLDER" "$server" || exit
+}
+
+# digest_of FOLDER MODULE_LINES MODULES: loads the files of FOLDER into a temporary server, which must have these modules.
+# Sets DIGEST to the digest of all keys, or ends the script. In a subshell, the script's trap could not stop the server.
+digest_of() {
+    local port=$((20000 + RANDOM % 10000)) secret
+    secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
+    make_server_folder "$1" bi "${3:+masked}"
     (
-        cd "$1" || exit
+        cd "${1%/*}/server" || exit
         # shellcheck disable=SC2046 # as_service prints a list of words
         exec env -i PATH="$PATH" LC_ALL=C $(as_service) "$SERVER" - >"$TEMP/server.log" 2>&1 <<CONF
 $2

@@ -108,7 +108,8 @@ store_snapshot() {
 
 # take ID NODE_FOLDER KIND [NAME]: uploads a snapshot and then its receipt, and prints the receipt.
 take() {
-    local id=$1 node=$2 kind=$3 slots name size info suffix begun=$SECONDS
+    local id=$1 node=$2 kind=$3 slots name size info suffix begun
+    begun=$(uptime_seconds)
     open_node "$node"
     name=${4:-$(stored_name "$PORT")}
     begin_work "$name"
@@ -137,7 +138,7 @@ take() {
         exit $TAKEN_BY_ANOTHER
     fi
     printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s", "maxmemory": %d, "history": "%s", "version": 1}\n' \
-        "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
+        "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $(($(uptime_seconds) - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
         "$INSTALLATION" "$(memory_limit)" "$(field master_replid "$info") $(number_field master_repl_offset "$info")" >"$TEMP/receipt"
     field_is run_id "$(field run_id "$writer")" "$(query_node INFO server)" || fail "$HOST:$PORT restarted during the snapshot"
     record_modules "$TEMP/receipt" "$writer"

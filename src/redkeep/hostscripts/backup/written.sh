@@ -26,11 +26,7 @@ check_appending() {
         record_failure "appendonly is off on $HOST:$PORT, so its writes are not stored"
 }
 
-log_tail() { timeout 10 tail -c 4M "$1/server.log" 2>/dev/null; }
-
-# follows_directly DATA FILE: whether the log shows that the server went straight from its previous file of commands to
-# FILE. After appendonly yes, it renames a temporary file instead.
-follows_directly() { [[ $(log_tail "$1" | grep -aF 'AOF incr file' | grep -aF " $2" | tail -n 1) == *"Creating AOF incr file $2 "* ]]; }
+log_tail() { run_as_service timeout 10 tail -c 4M "$1/server.log" 2>/dev/null; }
 
 # stopped_appending DATA: whether the log shows that the previous process wrote its file until it was shut down.
 stopped_appending() {
@@ -41,23 +37,23 @@ stopped_appending() {
 # So the seconds between their last write and the start are unknown. This adds them to FOLDER/unwritten as a line FIRST
 # LAST. It runs on every server, because one that uploads nothing now can begin a chain with these files later.
 note_restart() {
-    local data=$1 folder=$2 info=$3 now=$4 run_id previous='' known=0 start uptime asked file last
+    local data=$1 folder=$2 info=$3 now=$4 run_id previous='' known=0 start uptime asked manifest file last
     # The uptime counts up to the server's time in the same reply. On a busy host, that can be seconds ago.
     if read_number server_time_usec "$info"; then asked=$((VALUE / 1000000)); else asked=$(now); fi
     read_field run_id "$info"
     run_id=$VALUE
-    [ -e "$data/appendonlydir/appendonly.aof.manifest" ] && read_number uptime_in_seconds "$info" || return 0
+    [ -e "$data/$AOF_MANIFEST" ] && read_number uptime_in_seconds "$info" || return 0
     uptime=$VALUE start=$((now - VALUE - 1)) # not after the true start
     [ ! -e "$folder/appending" ] || read -r previous known <"$folder/appending"
     if [ "$previous" != "$run_id" ] && ! stopped_appending "$data"; then
-        file=$(manifest_files b <"$data/appendonlydir/appendonly.aof.manifest")
-        last=$(base_time "$data/appendonlydir/$file") || last=$start
+        manifest=$(read_manifest "$data")
+        last=$(live_base_time "$data" "$(manifest_files b <<<"$manifest")") || last=$start
         if [ "$last" -lt "$start" ]; then
             last=$({
                 echo "$last"
                 echo $((known + 1))
-                for file in $(manifest_files i <"$data/appendonlydir/appendonly.aof.manifest"); do
-                    timeout 40 grep -aoE '^#TS:[1-9][0-9]{0,10}' "$data/appendonlydir/$file" | cut -c 5-
+                for file in $(manifest_files i <<<"$manifest"); do
+                    run_as_service timeout 40 grep -aoE '^#TS:[1-9][0-9]{0,10}' "$data/$AOF_FOLDER/$file" | cut -c 5-
                 done
             } | while read -r last; do [ "$last" -ge "$start" ] || echo "$last"; done | sort -n | tail -n 1)
             echo "$last $((asked - uptime - 1))" >>"$folder/unwritten"
