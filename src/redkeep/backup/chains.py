@@ -18,7 +18,15 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import CLOCK_TOLERANCE_S, RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
+from redkeep.backup.backups import (
+    CLOCK_TOLERANCE_S,
+    RECEIPT,
+    Backup,
+    Chain,
+    ShardSnapshot,
+    limit_of,
+    slots_of,
+)
 from redkeep.backup.forks import by_descent, own_periods
 from redkeep.backup.modules import recorded_modules
 from redkeep.errors import UsageError

@@ -205,6 +205,10 @@ def test_backups_of_the_release_are_restored_continued_and_pruned(new_site: NewS
     first = write(site, order=1)
     node = str(deployment_folder(site) / str(site.port))
     assert not run_backup_script(site, "take", "20200101-000000", node, "timer").returncode
+    (receipt,) = store.glob("shop/20200101-000000/*.json.bin")
+    assert not run_backup_script(
+        site, "prove", "20200101-000000", receipt.name.removesuffix(".json.bin")
+    ).returncode
     store_writes(site, first)
     old_id = old("backup", "now", "--json").ok().json["id"]
     assert "1 key came back" in site.run("backup", "rehearse", "--at", timestamp(first)).ok().stdout

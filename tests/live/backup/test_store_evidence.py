@@ -123,3 +123,7 @@ def test_log_and_backup_list_name_the_second_before_a_flush(new_site):
     assert command in site.run("backup", "list").text
     assert command in event["text"]
     assert restored(site, *shlex.split(command)[2:]) == {"order": 1}
+    site.run("restore", "--at", flush["before"], "--yes").ok()
+    store_writes(site, write(site, order=6))
+    assert site.run("backup", "list", "--json").ok().json["flushes"] == [flush]
+    assert "OWN" in run_backup_script(site, "flushes").stdout

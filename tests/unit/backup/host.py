@@ -65,7 +65,13 @@ class Host:
         return status, output.strip()
 
     def add_backup(
-        self, second: int, keys: int | None = 5, *, taken: int | None = None, name: str = NAME, **fields: object
+        self,
+        second: int,
+        keys: int | None = 5,
+        *,
+        taken: int | None = None,
+        name: str = NAME,
+        **fields: object,
     ) -> str:
         """Stores a snapshot with the ID of ``second``. Without ``keys``, it has no proof."""
         id_ = id_of(second)

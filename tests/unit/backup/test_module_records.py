@@ -31,7 +31,9 @@ def recorded(folder, names, configured=True):
     (folder / "receipt").write_text(json.dumps(RECEIPT) + "\n")
     info = "# Server\nrun_id:1\n" + "".join(f"module:name={name},ver=7,api=1\n" for name in names)
     subprocess.run(
-        ["bash", "-c", '. ./backup; BASE=. PORT=6379; record_modules receipt "$1"', "bash", info], cwd=folder, check=True
+        ["bash", "-c", '. ./backup; BASE=. PORT=6379; record_modules receipt "$1"', "bash", info],
+        cwd=folder,
+        check=True,
     )
     return json.loads((folder / "receipt").read_text())
 

@@ -90,7 +90,10 @@ def test_the_proof_of_a_snapshot(case, host):
     code = f'temporary_modules() {{ echo "{lines}"; }}; summarize() {{ :; }}; prove "$@"'
     result = host.run(code, ID, NAME, options.get("mode", ""), **variables)
     found = json.loads(stored.read_text())
-    assert (result[0], {key: found[key] for key in found.keys() & {"keys", "by", "with_modules"}}) == (status, expected)
+    assert (result[0], {key: found[key] for key in found.keys() & {"keys", "by", "with_modules"}}) == (
+        status,
+        expected,
+    )
     assert text in result[1]
 
 
@@ -114,7 +117,9 @@ def ended_chain(host, commands=COMMANDS):
 
 
 NODE = 'has_room() { :; }; query_node() { echo "$INFO"; }\n'
-DIGESTS = 'digest_of() { DIGEST=$(cat "$1/digest" 2>/dev/null || echo same); [ "$DIGEST" != none ] || exit 1; }\n'
+DIGESTS = (
+    'digest_of() { DIGEST=$(cat "$1/digest" 2>/dev/null || echo same); [ "$DIGEST" != none ] || exit 1; }\n'
+)
 CHAINS = {
     "equal keys": ("", 0, NOON + 49, True),
     "with seconds that it cannot prove": (f"echo {NOON + 9} >$E/until", 0, NOON + 9, True),
@@ -138,9 +143,14 @@ def test_the_proof_of_a_chain(case, host):
     change, status, proved, verified = CHAINS[case]
     engine(host)
     ended, stored = ended_chain(host)
-    result = host.run(f"{NODE}{DIGESTS}{change}\nprove_chain 6379", E=ended, S=stored, INFO=info(used_memory=1))
+    result = host.run(
+        f"{NODE}{DIGESTS}{change}\nprove_chain 6379", E=ended, S=stored, INFO=info(used_memory=1)
+    )
     record = stored / "proof.json"
-    assert (result[0], json.loads(record.read_text())["proved"] if record.exists() else None) == (status, proved)
+    assert (result[0], json.loads(record.read_text())["proved"] if record.exists() else None) == (
+        status,
+        proved,
+    )
     unproved = host.chain / "unproved"
     assert (unproved.exists() and unproved.read_text()) == (verified and f"{NOON + 49}\n")
 
@@ -174,7 +184,9 @@ needs_redis = pytest.mark.skipif(not REDIS, reason="needs the distribution's Red
 
 
 @needs_redis
-@pytest.mark.parametrize(("commands", "status"), [(COMMANDS, 0), (COMMANDS + b"*x", 1)], ids=["intact", "torn"])
+@pytest.mark.parametrize(
+    ("commands", "status"), [(COMMANDS, 0), (COMMANDS + b"*x", 1)], ids=["intact", "torn"]
+)
 def test_a_field_named_filename_is_no_damage_in_a_chain(commands, status, host):
     """Before 7.2.5, the checker takes a file with a line that begins with "file" for a manifest."""
     (host.base.parent / "server").symlink_to(REDIS)

@@ -37,7 +37,8 @@ CASES = {
     "manual, with enough later days": ({}, [backup(DAY, True), backup(9 * DAY + 1, False)]),
     "manual, seven later days suffice": (
         {"KEEP_DAILY": 30},
-        [*(backup(n * DAY, True) for n in (1, 2, 3, 4, 5, 9)), backup(9 * DAY + 1, True), backup(10 * DAY + 1, False, keys=None)],
+        [*(backup(n * DAY, True) for n in (1, 2, 3, 4, 5, 9)),
+         backup(9 * DAY + 1, True), backup(10 * DAY + 1, False, keys=None)],
     ),
     "a safety backup replaces no other": ({}, [backup(DAY - 1, True, kind="restore"), backup(DAY, True)]),
     "an old safety backup": (NOTHING, [backup(WEEK + 1, False, kind="restore")]),
@@ -56,7 +57,8 @@ CASES = {
     "an unreadable time": (NOTHING, [backup(YEAR, True, time="yesterday")]),
     "another owner": (
         {},
-        [backup(DAY, True, installation="f", name="f.a-1"), backup(2 * DAY, True), backup(YEAR, True, installation="f", name="a-1")],
+        [backup(DAY, True, installation="f", name="f.a-1"), backup(2 * DAY, True),
+         backup(YEAR, True, installation="f", name="a-1")],
     ),
     "an own backup of a release": (NOTHING, [backup(YEAR, False, name="a-6379")]),
     "the time of the data counts": (
@@ -77,14 +79,14 @@ def test_which_backups_stay(case, host):
         left = host.ids()
     else:  # the receipts decide alone, and the rest of prune takes ten times longer
         write(host.base / "all", "".join(file.read_text() for file in host.store.rglob("*.json")))
-        left = host.ids() - {*host.run(f"describe_backups all | expired_backups {NOON}", **settings)[1].split()}
+        left = host.ids() - {
+            *host.run(f"describe_backups all | expired_backups {NOON}", **settings)[1].split()
+        }
     assert {id_: id_ in left for id_ in stays} == stays
     assert id_of(NOON) in left
 
 
-@pytest.mark.parametrize(
-    "fields", [{"keys": 0}, {"keys": None}], ids=str
-)
+@pytest.mark.parametrize("fields", [{"keys": 0}, {"keys": None}], ids=str)
 def test_the_last_full_backup_and_its_chain_outlast_any_number_of_useless_ones(fields, host):
     last = host.add_backup(NOON - 30 * DAY)
     host.add_backup(NOON - 30 * DAY - HOUR)
@@ -107,7 +109,9 @@ def test_the_last_full_backup_and_its_chain_outlast_any_number_of_useless_ones(f
         ([0, -HOUR], -YEAR, None),
     ],
 )
-def test_ages_are_measured_from_a_backup_that_the_clock_and_another_backup_confirm(backups, now, confirmed, host):
+def test_ages_are_measured_from_a_backup_that_the_clock_and_another_backup_confirm(
+    backups, now, confirmed, host
+):
     lines = "".join(f"{NOON + second} id full\n" for second in backups)
     output = host.run(f'printf %s "$1" | confirmed_second {NOON + now}', lines)[1]
     assert output == ("" if confirmed is None else str(NOON + confirmed))
@@ -215,7 +219,9 @@ def test_a_chain_that_cannot_be_listed_stays(host):
 def test_only_own_and_readable_files_of_a_backup_are_deleted(host):
     for second in RECENT:
         host.add_backup(second)
-    shared, unreadable, interrupted, recent = (id_of(NOON - age) for age in (YEAR, 9 * DAY, 8 * DAY, 5 * HOUR))
+    shared, unreadable, interrupted, recent = (
+        id_of(NOON - age) for age in (YEAR, 9 * DAY, 8 * DAY, 5 * HOUR)
+    )
     host.add_backup(NOON - YEAR)
     host.add_backup(NOON - YEAR, name="b-1", installation="f")
     host.add_backup(NOON - 9 * DAY)
@@ -254,7 +260,8 @@ def test_a_kill_for_lack_of_memory_ends_the_pruning(host):
 
 
 @pytest.mark.parametrize(
-    "file", ["objects", "backups", "entries", "wanted", "undecrypted", "sizes", "cut", "valid", "everyone", "all"]
+    "file",
+    ["objects", "backups", "entries", "wanted", "undecrypted", "sizes", "cut", "valid", "everyone", "all"],
 )
 def test_a_list_that_cannot_be_written_ends_the_pruning(file, host):
     for age in (0, HOUR, 2 * HOUR, 3 * HOUR):
@@ -293,8 +300,14 @@ def test_the_newest_data_stays_although_no_record_can_be_written(host):
         ([(0, {"keys": 0}), (-HOUR, {})], 0),
         ([(0, {"kind": "restore"}), (-HOUR, {})], 0),
         ([(0, {}), (0, {"name": "b-1"}), (-HOUR, {})], -HOUR),
-        ([(0, {"slots": "0-9"}), (0, {"slots": "10-16383", "name": "b-1", "keys": None}), (-HOUR, {})], -HOUR),
-        ([(0, {"slots": "0-9"}), (0, {"slots": "10-16383", "name": "b-1", "taken": NOON + 50}), (31, {})], 31),
+        (
+            [(0, {"slots": "0-9"}), (0, {"slots": "10-16383", "name": "b-1", "keys": None}), (-HOUR, {})],
+            -HOUR,
+        ),
+        (
+            [(0, {"slots": "0-9"}), (0, {"slots": "10-16383", "name": "b-1", "taken": NOON + 50}), (31, {})],
+            31,
+        ),
     ],
 )
 def test_shell_and_python_agree_on_the_newest_verified_backup(backups, newest, host):
@@ -334,7 +347,11 @@ def test_list_revokes_the_proof_of_a_snapshot_that_is_not_whole(change, revoked,
         (f"echo {NOON + DAY} >backup/proved; rm backup/seen", False, NOON),
         ("REFUSED='lsf *'; rm -r $NEW", False, NOON),
         # A second server adds its snapshot.
-        (f"sed s/a-6379/b-1/ $NEW/$NAME.json >$NEW/01234567.b-1.json; REDKEEP_TEST_NOW={NOON + DAY}", False, NOON),
+        (
+            f"sed s/a-6379/b-1/ $NEW/$NAME.json >$NEW/01234567.b-1.json; REDKEEP_TEST_NOW={NOON + DAY}",
+            False,
+            NOON,
+        ),
     ],
 )
 def test_a_look_notices_only_the_loss_of_the_newest_backup(change, lost, proved, host):

@@ -22,11 +22,11 @@ confirmed_second() {
 
 # has_later_days COUNT SECOND PRESENT TIMES: whether the Unix TIMES up to PRESENT are on COUNT days after that of SECOND.
 has_later_days() {
-    local time days=()
+    local time seen=()
     for time in $4; do
-        if [ $((time / DAY)) -gt $(($2 / DAY)) ] && [ "$time" -le "$3" ]; then days[time / DAY]=1; fi
+        if [ $((time / DAY)) -gt $(($2 / DAY)) ] && [ "$time" -le "$3" ]; then seen[time / DAY]=1; fi
     done
-    [ ${#days[@]} -ge "$1" ]
+    [ ${#seen[@]} -ge "$1" ]
 }
 
 # expired_backups PRESENT <BACKUPS: prints the IDs of those to delete. These stay:
