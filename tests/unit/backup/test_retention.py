@@ -118,12 +118,12 @@ def test_ages_are_measured_from_a_backup_that_the_clock_and_another_backup_confi
 
 
 def week_of_data(host):
-    for age in (0, HOUR, 2 * HOUR, DAY, 2 * DAY, 3 * DAY, 10 * DAY + 600, 11 * DAY, 17 * DAY, 40 * DAY):
-        host.add_backup(NOON - age // HOUR * HOUR)
+    for age in (0, HOUR, DAY, 3 * DAY, 10 * DAY, 40 * DAY):
+        host.add_backup(NOON - age)
     host.add_backup(NOON - 5 * DAY - 1)
     host.add_backup(NOON - 6 * DAY - 1, kind="restore")
     host.add_backup(NOON - 5 * HOUR, keys=None)
-    for days in range(5):
+    for days in range(3):
         host.add_chain(NOON - (days + 1) * DAY, NOON - days * DAY - 1)
 
 
@@ -162,7 +162,7 @@ def test_hours_with_a_wrong_clock_count_as_one_day(host):
     for second in (NOON + YEAR - HOUR, NOON + YEAR):
         host.add_backup(second)
     host.run("prune", now=NOON + YEAR, KEEP_DAILY=7)
-    assert len(list(host.store.glob("chains/*/*"))) == 5
+    assert len(list(host.store.glob("chains/*/*"))) == 3
     assert {id_of(NOON - 5 * DAY - 1), id_of(NOON - 3 * DAY)} <= host.ids()
 
 
@@ -210,9 +210,10 @@ def test_a_chain_stays_until_enough_later_days_have_data(later, name, stays, hos
 
 
 def test_a_chain_that_cannot_be_listed_stays(host):
-    week_of_data(host)
+    for second in RECENT:
+        host.add_backup(second)
     chain = host.add_chain(NOON - YEAR, NOON)
-    host.run("prune", REFUSED=f"lsf *{chain.name}*")
+    host.run("prune", REFUSED=f"lsf *{chain.name}*", **NOTHING)
     assert chain.exists()
 
 

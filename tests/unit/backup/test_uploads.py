@@ -84,6 +84,13 @@ UPLOADS = {
     "an empty ID": ("true >$C/id", {}, [FIRST], True),
     "a restart": ("", {"run_id": "2" * 40}, [FIRST], True),
     "other slots": ("shard_slots() { echo 0-9; }", {}, [FIRST], True),
+    "other modules": ("modules_in() { echo bf=1; }", {}, [FIRST], True),
+    "the clock was set back": (f"echo {NOW + DAY} 1 >$C/clock", {}, [FIRST], True),
+    "a base from a clock that was ahead": (f"rm $C/id; echo {NOW} {RUN} >$C/ahead", {}, [FIRST], False),
+    "appendonly is off": (f"touch -d @{NOW + 9} $C/*.aof", {"aof_enabled": 0}, [FIRST, f"14-28-{NOW + 8}"], False),
+    "a hole": ("printf '\\0\\0*1\\r\\n$1\\r\\nA\\r\\n' >>$C/*.aof", {}, [FIRST, "14-28-0"], False),
+    "its last upload": ("duty() { echo finish; }", {"run_id": "2" * 40}, [FIRST], False),
+    "it waits for another server": ("duty() { echo wait; }", {}, [FIRST], False),
     "a shorter file": ("true >$C/*.aof", {}, [FIRST], False),
     "a failed upload": ("REFUSED='rcat *'", {}, [FIRST], False),
     "a failed read": ("commands_between() { false; }", {}, [FIRST], False),
@@ -119,6 +126,21 @@ def test_an_ended_chain_is_kept_for_its_proof_if_the_next_base_follows_it(number
     ended = host.records / "ended-6379"
     assert ((ended / "id").exists(), (ended / "until").exists()) == (bool(kept), kept == "limited")
     assert json.loads((chain.with_name(id_of(NOW + 60)) / "chain.json").read_text())["since"] == NOW + 20
+
+
+@pytest.mark.parametrize("planned", [True, False])
+def test_the_end_of_a_chain_is_uploaded_only_after_a_planned_restart(planned, chain, host):
+    write(host.data / "gate.saved", RUN if planned else "3" * 40)
+    code = f'name={NAME} BEHIND=; touch -d @{NOW + 9} $1/*.aof; end_chain 6379/data $1 "" "{"2" * 40} all"'
+    host.run(code, str(host.chain))
+    assert pieces(chain) == [FIRST, *[f"14-28-{NOW + 8}"] * planned]
+
+
+def test_the_comparison_with_the_store_is_skipped_only_for_a_short_time(host):
+    write(host.base / "compared", "100 s\n")
+    cases = {"T=100": "", "T=369": "", "T=370": "!1", "T=99": "!1", "T=100 STORE=other": "!1"}
+    cases |= {"T=100; touch backup/problem-writes": "!1"}
+    assert rows("STORE=${STORE-s}; was_compared . $T", host, cases) == cases
 
 
 def test_the_list_of_uploads_must_reach_what_was_sent(host):
