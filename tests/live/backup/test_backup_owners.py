@@ -204,10 +204,10 @@ def test_backups_of_the_release_are_restored_continued_and_pruned(new_site: NewS
     old("apply", "--yes").ok()
     first = write(site, order=1)
     node = str(deployment_folder(site) / str(site.port))
-    assert not run_backup_script(site, "take", "20200101-000000", node, "timer").returncode
-    (receipt,) = store.glob("shop/20200101-000000/*.json.bin")
+    assert not run_backup_script(site, "take", "20200102-000000", node, "timer").returncode
+    (receipt,) = store.glob("shop/20200102-000000/*.json.bin")
     assert not run_backup_script(
-        site, "prove", "20200101-000000", receipt.name.removesuffix(".json.bin")
+        site, "prove", "20200102-000000", receipt.name.removesuffix(".json.bin")
     ).returncode
     store_writes(site, first)
     old_id = old("backup", "now", "--json").ok().json["id"]
@@ -217,9 +217,9 @@ def test_backups_of_the_release_are_restored_continued_and_pruned(new_site: NewS
     second = write(site, order=2)
     store_writes(site, second)
     assert len(list(store.glob("shop/chains/*/*"))) == 1
-    assert (store / "shop/20200101-000000").exists()
+    assert (store / "shop/20200102-000000").exists()
     scheduled_snapshot(site)
-    assert not (store / "shop/20200101-000000").exists()
+    assert not (store / "shop/20200102-000000").exists()
     assert [owner["own"] for owner in site.run("backup", "list", "--json").ok().json["owners"]] == [True]
     assert restored(site, "--at", timestamp(second)) == {"order": 2}
     assert restored(site, old_id) == {"order": 1}
