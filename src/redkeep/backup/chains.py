@@ -10,13 +10,23 @@ import math
 import mmap
 import os
 import re
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, limit_of, slots_of
+from redkeep.backup.backups import (
+    CLOCK_TOLERANCE_S,
+    RECEIPT,
+    Backup,
+    Chain,
+    ShardSnapshot,
+    limit_of,
+    slots_of,
+)
 from redkeep.backup.forks import by_descent, own_periods
 from redkeep.backup.modules import recorded_modules
 from redkeep.errors import UsageError
@@ -25,7 +35,7 @@ from redkeep.keys.datafiles.replay import for_replay, words_of
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run, again
 from redkeep.model.finding import either
-from redkeep.model.flushes import Flush, parse_flushes
+from redkeep.model.flushes import Flush, own_flushes, parse_flushes
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS
 
@@ -34,6 +44,8 @@ from redkeep.model.slots import SLOTS
 _PIECE_PATH = re.compile(
     r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(\d{1,11})\.aof\.gz", re.ASCII
 )
+#: A restore that loads files restarts each primary within this number of seconds after its flush, which ends the chain.
+_RESTART_S = 60
 
 
 def parse_chains(text: str) -> list[Chain]:
@@ -64,8 +76,21 @@ def parse_chains(text: str) -> list[Chain]:
         for (name, id_), receipt in receipts.items()
         if "slots" in receipt and "installation" in receipt and f"{name}/{id_}/base.rdb.gz" in lines
     ]
+    set_back = {name for (name, _), receipt in receipts.items() if "limit" in receipt}
+    complete = [_without_future(chain) if chain.name in set_back else chain for chain in complete]
     complete.sort(key=lambda chain: (chain.id, chain.name), reverse=True)
     return [period for chain in complete for period in own_periods(chain, complete)]
+
+
+def _without_future(chain: Chain) -> Chain:
+    """For a server whose clock was set back. Only the chain that was in use then has a limit (``clock.sh``).
+
+    One that had ended while the clock was ahead would look newer than all later chains.
+    """
+    horizon = time.time() + CLOCK_TOLERANCE_S
+    if chain.until <= horizon:
+        return chain
+    return replace(chain, clock_valid_until=max((t for _, t in chain.pieces if t <= horizon), default=0))
 
 
 def _with_key(document: dict[str, Any]) -> tuple[tuple[str, str], dict[str, Any]]:
@@ -166,16 +191,20 @@ def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
 
 
 def flushes_in(available: Sequence[Chain]) -> list[tuple[Flush, int]]:
-    """Returns each flush, oldest first, with the last second before it that can be restored, or 0."""
-    flushes = parse_flushes(str(chain.receipt.get("flushes", "")) for chain in available)
+    """Returns each flush of a client, oldest first, with the last second before it that can be restored, or 0.
+
+    A second is not offered if a restore has replaced the keys between it and the flush.
+    """
+    records = [str(chain.receipt.get("flushes", "")) for chain in available]
+    flushes, own = parse_flushes(records), own_flushes(records)
     ranges = restorable_ranges(available) if flushes else []
-    return [
-        (
-            flush,
-            max((min(last, flush.second - 1) for first, last in ranges if first < flush.second), default=0),
-        )
-        for flush in flushes
-    ]
+
+    def before(second: int) -> int:
+        last = max((min(last, second - 1) for first, last in ranges if first < second), default=0)
+        earliest = last if last == second - 1 else last - _RESTART_S
+        return 0 if any(earliest <= each < second for each in own) else last
+
+    return [(flush, before(flush.second)) for flush in flushes]
 
 
 def prepare_aof(path: Path, second: int) -> list[Span]:

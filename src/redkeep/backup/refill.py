@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from redkeep.backup.backups import slots_of
+from redkeep.backup.choosing import name_skipped
 from redkeep.backup.forks import by_descent
 from redkeep.backup.hosts import install_script, read_owner, record_owner, script_on
 from redkeep.backup.modules import require_names, require_versions
@@ -21,6 +22,7 @@ from redkeep.model.slots import in_ranges
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.refill import Refill
+from redkeep.planning.switchover import is_primary
 from redkeep.run.context import Context
 from redkeep.run.session import Session
 
@@ -72,10 +74,10 @@ def _require_modules(deployment: Session, state: State, source: _Source) -> None
 
 
 def _second_to_restore(state: State, catalog: Catalog, refill: Refill, newest: int) -> int:
-    """For a running primary of a Cluster, only the writes count that absent servers have stored."""
-    slots, view = frozenset(in_ranges(refill.slots)), state.observed.views.get(refill.node.name)
+    """For a running primary that others can have replaced, only the writes count that absent servers have stored."""
+    slots = frozenset(in_ranges(refill.slots))
     chains = [chain for chain in catalog.history[0].chains if chain.slots == slots]
-    if view and view.cluster and view.cluster.me.slots:
+    if state.desired.spec.mode != "standalone" and is_primary(state.observed, refill.node):
         present = tuple("." + name.replace(":", "-") for name in state.observed.views)
         return max((c.until for c in chains if not f".{c.name}".endswith(present)), default=0)
     return max((c.until for c in chains if c.until > newest - _SNAPSHOT_LEAD_S), default=newest)
@@ -90,6 +92,7 @@ async def fetch(deployment: Session, state: State, context: Context, refill: Ref
         if (source := _newest(deployment, state, catalog, refill)) is None:
             return 0
         _require_modules(deployment, state, source)
+        name_skipped(catalog.newer_than(source.second, catalog.history[:1]), context.emit)
         await script.run("refill", node.paths.data, *source.words)
     except RedkeepError as error:
         error.next += ". " + tr("To start that shard empty instead, remove the key `backup` for one apply")

@@ -11,6 +11,21 @@ record_failure() {
     fail "$@"
 }
 
+list_failed() { record_failure "a list of the backups could not be written; the disk for temporary files might be full"; }
+
+# matching ARGUMENTS: grep, which fails only if it cannot read or write.
+matching() { grep "$@" || [ $? = 1 ]; }
+
+# has_line LINE TEXT
+has_line() { [[ $'\n'$2$'\n' == *$'\n'"$1"$'\n'* ]]; }
+
+# replace_record FILE TEXT: if this fails, as on a full disk, the file keeps its contents.
+replace_record() {
+    if printf '%s\n' "$2" >"$1.$$" && mv -f "$1.$$" "$1"; then return 0; fi
+    rm -f "$1.$$"
+    return 1
+} 2>/dev/null
+
 # ended COMMAND UNIT: records a run that systemd has stopped. The next run that succeeds deletes the record.
 ended() {
     local SCHEDULED=$1
@@ -27,8 +42,8 @@ obscured_key() {
     fi
     obscured=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -) || return
     if [ "$1" = due ] || [ "$1" = writes ]; then
-        if printf '%s\n' "$BACKUP_KEY" "$obscured" >"$file.$$"; then mv "$file.$$" "$file"; else rm -f "$file.$$"; fi
-    fi 2>/dev/null
+        replace_record "$file" "$BACKUP_KEY"$'\n'"$obscured"
+    fi
     echo "$obscured"
 }
 
@@ -99,9 +114,17 @@ folder_with_room() {
 
 # Prints the words that must come before a command so that it runs as the service user.
 as_service() {
-    [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
+    [ "$EUID" != 0 ] || [ -z "${SERVICE_USER-}" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
 }
+
+# run_as_service COMMAND...: the servers' user can make any path in a data folder a link to files that only root may read.
+# So only that user opens such a path.
+# shellcheck disable=SC2046 # as_service prints a list of words
+run_as_service() { $(as_service) "$@"; }
+
+# give_to_service PATH...: only for what root has just made in a folder of its own.
+give_to_service() { if [ -n "$(as_service)" ]; then chown -h "$SERVICE_USER" "$@"; fi; }
 
 # tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
 tee_sha256() {
@@ -123,16 +146,17 @@ has_memory_for() {
     [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((($1 * ${LOAD_PERCENT:-125} / 100 + ${LOAD_SPARE_MIB:-0}) << 10)) ]
 }
 
-# run_checker rdb|aof: lets the engine's own checker read standard input. The server is that checker if its name says so.
+# run_checker rdb|aof [FILE]: lets the engine's own checker read the file, or standard input. The server is that checker if
+# its name says so.
 run_checker() {
-    local run_as
-    run_as=$(as_service)
-    [ -z "$run_as" ] || [ ! -p /dev/stdin ] || chown "$SERVICE_USER" /dev/stdin
-    # shellcheck disable=SC2086,SC2016 # $run_as is a list of words
-    env -i PATH="$PATH" LC_ALL=C $run_as "$BASH" -c 'exec -a "$0" "$1" /dev/stdin' \
-        "redis-check-$1,valkey-check-$1" "$SERVER" 2>&1 | tail -c 4000
+    if [ $# = 1 ] && [ -p /dev/stdin ] && [ -n "$(as_service)" ]; then chown "$SERVICE_USER" /dev/stdin; fi
+    # shellcheck disable=SC2046,SC2016 # as_service prints a list of words
+    env -i PATH="$PATH" LC_ALL=C $(as_service) "$BASH" -c 'exec -a "$0" "$1" "$2"' \
+        "redis-check-$1,valkey-check-$1" "$SERVER" "${2:-/dev/stdin}" 2>&1 | tail -c 4000
 }
 
-# id_time ID [FORMAT]: prints the time of a backup or chain, by default in Unix seconds.
-id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
+is_id() { [[ $1 =~ ^[0-9]{8}-[0-9]{6}$ ]]; }
+
+# id_time ID: prints the Unix time in the ID of a backup or chain.
+id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +%s; }
 
