@@ -93,7 +93,7 @@ def test_the_proof_of_a_snapshot(case, host):
     assert (result[0], {key: found[key] for key in found.keys() & {"keys", "by", "with_modules"}}) == (
         status,
         expected,
-    )
+    ), result[1]
     assert text in result[1]
 
 
