@@ -32,6 +32,7 @@ from tests.live.gatelab import (
     write_confirmed,
 )
 from tests.live.gatelab import outcomes as outcomes
+from tests.looks import look_here
 
 pytestmark = pytest.mark.live
 
@@ -42,7 +43,7 @@ def keep(node, *options):
     if "QUERY_SECONDS=30" not in settings.read_text():
         with settings.open("a") as file:
             file.write("QUERY_SECONDS=30\n")
-    subprocess.run([node.base / "bin/keep", *options, node.folder], check=True, timeout=90)
+    look_here(node.base, *options, node.folder)
 
 
 def records(node):
@@ -260,6 +261,7 @@ def test_the_period_covers_the_writes_after_a_rewrite_that_no_look_has_seen(lab,
     os.close(folder)
     (record,) = records(old)
     assert int(record["from"]) <= written <= int(record["until"])
+    assert record["incomplete"] == "yes"
 
 
 @on_engines(("aof",), ("rdb",))
@@ -320,6 +322,8 @@ def test_return_to_a_snapshot_is_recorded_and_the_record_expires(lab, installed)
     assert int(record["from"]) <= written <= int(record["until"]) + 1
     (file,) = node.data.glob("kept/[0-9]*/record")
     file.write_text(file.read_text().replace(f"expires={record['expires']}", "expires=1"))
+    assert len(records(node)) == 1, "the wall clock alone deletes nothing"
+    file.with_name("age").write_text(f"{7 * 86400} 0\n")
     assert records(node) == []
 
 

@@ -7,6 +7,7 @@
 - ``crashed.sh`` requests a failover after a crash.
 - ``outdated.sh`` keeps servers that have missed a restore from being promoted.
 - ``supervise.sh`` replaces systemd where there is none.
+- ``keep/`` keeps a server's files before they are replaced, and ``kept/`` lists them.
 - ``salvage.sh`` makes damaged data files loadable.
 - ``aof/`` has the layout of an append-only file, and finds failed writes, holes and torn transactions in it.
 - ``alerts/`` looks for trouble every minute, if the hosts send alerts.

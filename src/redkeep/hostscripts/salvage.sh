@@ -16,7 +16,6 @@ export LC_ALL=C
 umask 077
 ACTION=$1 SERVER=$3 AOF=$4 ERROR=$5 NAME=${6-}
 cd "$2"
-KEEP_SECONDS=$((7 * 86400))
 
 #include aof/gaps.sh
 

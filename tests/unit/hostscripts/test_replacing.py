@@ -4,9 +4,10 @@ import re
 import shlex
 import subprocess
 
-from redkeep.hostscripts import script
 from tests.unit.hostscripts.gateworld import table
 from tests.unit.hostscripts.keepworld import contents, write
+
+from redkeep.hostscripts import script
 
 
 def bash(folder, text, stdin="", **variables):

@@ -3,9 +3,10 @@
 import os
 import subprocess
 
-from redkeep.hostscripts import script
 from tests.unit.hostscripts.gateworld import BASE, INCR, MANIFEST, NOW, SET, table
 from tests.unit.hostscripts.keepworld import contents, records, write
+
+from redkeep.hostscripts import script
 
 #: A file is damaged from its first "?" or zero on.
 CHECKER = r"""#!/bin/bash

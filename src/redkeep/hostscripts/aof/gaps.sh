@@ -1,7 +1,7 @@
 # ---------------------------------------------------------------- the bytes that a server must not load
 # keys/datafiles/gaps.py has the same rules, and gives their reasons. tests/unit/hostscripts/test_gaps.py runs both.
 #include aof/layout.sh
-#include lib/clock.sh
+#include keep/copy.sh
 
 # checker rdb|aof FILE: under these names, the server's program checks a file.
 checker() { (exec -a "redis-check-$1,valkey-check-$1" "$SERVER" "$2") </dev/null 2>&1; }
@@ -116,16 +116,13 @@ time_before() {
 # keep_damaged FROM ERROR: links the data files into kept/ID, with a record that model/kept.py reads. Prints the ID.
 # Writes since the Unix time FROM might be missing; it is empty if unknown.
 keep_damaged() {
-    local now id name
-    now=$(now)
-    id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
-    if [ -e "kept/$id" ]; then id+=-$$; fi
-    mkdir -p "kept/$id" || return
-    for name in $DATA_NAMES; do
-        if [ -e "$name" ]; then cp -al "$name" "kept/$id/" || return; fi
-    done
-    printf '%s\n' format=1 reason=damaged "from=$1" "until=$now" "kept=$now" "expires=$((now + KEEP_SECONDS))" files=kept \
-        "error=$2" >"kept/$id/record" || return
-    sync -f "kept/$id" 2>/dev/null || sync # coreutils before 8.24 have no -f
+    local id
+    id=$(free_id kept)
+    # shellcheck disable=SC2086 # the names are words
+    if ! keep_copy "kept/$id" $DATA_NAMES; then return 1; fi
+    if ! write_record "kept/$id" damaged "$1" "$(now)" kept "error=$2"; then
+        rm -rf "kept/$id"
+        return 1
+    fi
     echo "$id"
 }

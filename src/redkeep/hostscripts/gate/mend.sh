@@ -42,6 +42,16 @@ is_known_intact() {
     $STOPPED_CLEANLY && [ -s kept/current/checked ] && ! aof_is_suspect
 }
 
+# keep_end FILE FROM: keeps the bytes after that offset in kept/cut/ID, and prints the ID. A link would be cut too.
+keep_end() (
+    name=$2-${1##*/}
+    if ! mkdir -p kept/cut || ! cd kept/cut; then exit 1; fi
+    trap 'rm -f "$name"' EXIT
+    id=$(free_id .)
+    if ! tail -c "+$(($2 + 1))" "$OLDPWD/$1" >"$name" || ! keep_copy "$id" "$name" || ! sync ..; then exit 1; fi
+    echo "$id"
+)
+
 # mend_part FILE GAPS: a transaction at the end is cut off in place, which needs little room. Otherwise a copy replaces
 # the file, and the old files are kept with a notice.
 mend_part() {
@@ -50,11 +60,7 @@ mend_part() {
     size=$(stat -c %s "$1") || return
     touch gate.mended || return
     if [[ $2 == "transaction $from $size" || $2 == "transaction $from $to"$'\n'"torn $to $size" ]]; then
-        kept=kept/cut/$(utc %Y%m%d-%H%M%S)-$from-${1##*/}
-        if ! { mkdir -p kept/cut && tail -c "+$((from + 1))" "$1" >"$kept" && sync "$kept" kept/cut; }; then
-            rm -f "$kept"
-            return 1
-        fi
+        kept=kept/cut/$(keep_end "$1" "$from") || return
         truncate -s "$from" "$1" || return
         log "cut a transaction without EXEC off the end of $1, and kept its bytes in $PWD/$kept"
     else

@@ -23,6 +23,7 @@ is_still_empty() {
     local word
     [ "$K_KEYS" = no ] || return
     for word in $K_SIZES; do
+        if [ -n "$K_OUTDATED" ]; then return 1; fi # the linked file no longer grows
         [ "$(stat -c %s "kept/current/files/${word%=*}" 2>/dev/null)" = "${word#*=}" ] || return
     done
 }
@@ -69,9 +70,34 @@ event_time() {
     [[ $EVENT =~ ^[0-9]+:[MS]\ ([0-9]+\ [A-Za-z]+\ [0-9]+\ [0-9:]+) ]] && date -d "${BASH_REMATCH[1]}" +%s 2>/dev/null
 }
 
+note_newer_files() {
+    if [ -z "$K_ERROR" ]; then K_OUTDATED=yes; fi
+}
+
+# has_skipped_a_file: true if the manifest shows more rewrites since the last look than the one after a full sync.
+has_skipped_a_file() {
+    local linked present
+    if [ ! -d kept/current/files ]; then return 1; fi
+    linked=$(commands_number "$(cd kept/current/files && last_commands)")
+    present=$(commands_number "$(last_commands)")
+    [ -n "$linked" ] && [ "${present:-0}" -gt $((linked + 1)) ]
+}
+
+# begins_newer_files LINE: true if this line of the log says that the linked files lack writes that are saved later. A
+# rewrite opens a new file of commands when it starts. Redis 6 replaces its single file only at the end.
+begins_newer_files() {
+    case $1 in
+        *"append only file rewriting started"*) [ ! -e kept/current/files/$AOF_SINGLE ] ;;
+        *"AOF rewrite finished successfully"*) [ -e kept/current/files/$AOF_SINGLE ] ;;
+        *"DB saved on disk"*) ! has_aof kept/current/files ;;
+        *) false ;;
+    esac
+}
+
 # data_replaced ID: a full sync has replaced the data with the history ID, which is empty if unknown.
 data_replaced() {
     local until
+    if [ -z "$EVENT" ] && has_skipped_a_file; then note_newer_files; fi
     if ! loses_nothing "$1"; then
         # A server has more in memory than in its snapshot. A primary can also have more than the linked append-only
         # files: after a rewrite since the last look, or on a full disk.
@@ -133,13 +159,15 @@ read_history() {
             K_SYNC=
         elif [[ $line =~ (New\ replication\ ID\ is\ |new\ replication\ IDs\ are\ \')$id ]]; then
             now_primary_of "${BASH_REMATCH[2]}" || return
+        elif begins_newer_files "$line"; then
+            note_newer_files
         else
             continue
         fi
         ((++EVENTS))
     done < <(
         dd if=server.log iflag=skip_bytes,count_bytes bs=1M skip="$start" count=$((${position#*,} - start)) status=none |
-            grep -aE 'Connecting to|resync|sync: |replication ID'
+            grep -aE 'Connecting to|resync|sync: |replication ID|rewriting started|rewrite finished|DB saved'
     )
     K_LOG=$position EVENT=
 }

@@ -1,30 +1,35 @@
 # ---------------------------------------------------------------- one look at the server
 
 # look [--stopping]: records a loss that happened since the last look, and remembers the server's present state. Sets INFO.
+# Fails if a record or the links could not be made.
 look() {
-    local _
+    local _ status
     lock_kept || return
     load_state
     record_late
     for _ in 1 2 3; do
         # In this order: what INFO and the new links show is never newer than the part of the log that has been read.
-        read_info && link_files
+        status=0
+        if read_info && ! link_files; then status=1; fi
         [ -z "$INFO" ] || touch kept/current/answered # unlike save_state, this works on a full disk
         read_history || return
-        [ -n "$INFO" ] || break
-        [ "$EVENTS" != 0 ] || { remember_info "${1-}" && use_new_links && break; } || return
+        if [ -z "$INFO" ]; then break; fi
+        if [ "$EVENTS" != 0 ]; then continue; fi
+        if ! remember_info "${1-}" || ! use_new_links; then return 1; fi
+        if [ $status = 0 ]; then break; fi # a rewrite that ends can delete a file before it is linked
     done
     [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || K_STOPPED=$(now)
-    [ -n "$K_ROLE" ] || return 0 # the server has never answered
+    [ -n "$K_ROLE" ] || return $status # the server has never answered
     remember_sizes
     if [ "${1-}" != --stopping ]; then hear_primary; fi
     remember_current
-    save_state
-    if [ "$K_ROLE" = slave ] || [ "${1-}" = --stopping ] || ! field_is role master "$INFO"; then return 0; fi
+    if save_state && [ -n "$INFO" ] && [ -e kept/current/failed ]; then rm -f kept/current/failed; fi
+    if [ "$K_ROLE" = slave ] || [ "${1-}" = --stopping ] || ! field_is role master "$INFO"; then return $status; fi
     # Without earlier histories, a replica waits for the voucher only just after our start.
     if [ -n "$K_OWN_IDS" ] || ! read_number uptime_in_seconds "$INFO" || [ "$VALUE" -lt 30 ]; then
         vouch
     fi
+    return $status
 }
 
 # record_late: the primary has started without its last writes, and the disk had room only for an empty file that says so.

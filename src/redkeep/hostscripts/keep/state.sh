@@ -23,9 +23,11 @@
 #   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
 #   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
 #   K_LAST      ID,REASON,FROM of the last record without files
+#   K_OUTDATED  "yes" if the server has saved writes in files that kept/current/files lacks
+# The empty file kept/current/failed says that a record is due, and could not be written.
 #include aof/layout.sh
-K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST'
-KEEP_SECONDS=$((7 * 86400))
+#include keep/copy.sh
+K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST OUTDATED'
 
 # load_state: fails if nothing is remembered.
 # shellcheck disable=SC2034 # save_state reads the variables by name
@@ -33,7 +35,7 @@ load_state() {
     local name value
     K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_REPLICAS='' K_KEYS='' K_SYNCED=''
     K_OTHERS='' K_REACHED='' K_AOF='' K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST='' K_MARKS=''
-    K_CONFIRMED='' K_HEARD='' K_CURRENT=''
+    K_CONFIRMED='' K_HEARD='' K_CURRENT='' K_OUTDATED=''
     [ -s kept/current/state ] || return
     while read -r name value; do
         case $name in AT | STOPPED | OFFSET | REACHED | SYNCED | STALE | CURRENT) is_number "$value" || continue ;; esac
@@ -69,53 +71,63 @@ list_files() {
     for file in dump.rdb $AOF_FILES; do [ ! -f "$file" ] || FILES+=("$file"); done
 }
 
+# has_all_links: true if kept/current/files has each of FILES. Where links fail, the copy of a snapshot is as good.
+has_all_links() {
+    local file link
+    if [ ${#FILES[@]} = 0 ]; then return 0; fi
+    for file in "${FILES[@]}"; do
+        link=kept/current/files/$file
+        if [ "$file" -ef "$link" ]; then continue; fi
+        if [[ $file != *.rdb || $file -nt $link || $file -ot $link ]]; then return 1; fi
+    done
+}
+
 # link_files: links the data files into kept/current/next, unless kept/current/files has all of them already.
 link_files() {
-    local file changed=false
-    [ ! -e kept/current/next ] || rm -rf kept/current/next
+    if [ -e kept/current/next ]; then rm -rf kept/current/next; fi
     list_files
-    for file in "${FILES[@]}"; do [ "$file" -ef "kept/current/files/$file" ] || changed=true; done
-    ! $changed || { mkdir kept/current/next && cp -l --parents "${FILES[@]}" kept/current/next; } ||
-        { rm -rf kept/current/next && return 1; }
+    if ! has_all_links; then keep_copy kept/current/next "${FILES[@]}"; fi
 }
 
 # use_new_links: drops the old links. Only after read_history has shown that the data was not replaced meanwhile.
 use_new_links() {
-    [ -d kept/current/next ] && [ -z "$K_ERROR" ] || return 0
-    rm -rf kept/current/files && mv kept/current/next kept/current/files
+    if [ -n "$K_ERROR" ]; then return 0; fi
+    if [ -d kept/current/next ]; then
+        if ! rm -rf kept/current/files || ! mv kept/current/next kept/current/files; then return 1; fi
+    fi
+    if has_all_links; then K_OUTDATED=''; else K_OUTDATED=yes; fi
 }
 
 # newest_write: prints the time of the last change of the linked files.
 newest_write() { find kept/current/files -type f -printf '%Ts\n' 2>/dev/null | sort -n | tail -n 1; }
 
 # record REASON FROM UNTIL [with-files]: says that writes between these Unix times might be missing. An empty FROM means
-# unknown. With the last argument, the linked files become the kept copy. hosts/keptcopies.py reads the result.
-# Sets RECORDED to its folder.
+# unknown. With the last argument, the linked files become the kept copy. Sets RECORDED to its folder.
 # shellcheck disable=SC2034 # the gate reads RECORDED
 record() {
-    local reason=$1 from=$2 until=$3 now id first count=1 files=none folder=kept/current/record
-    now=$(now)
-    [ "${from:-0}" != 0 ] || from=
-    [ -n "$until" ] || until=$now
-    [ "${from:-0}" -le "$until" ] || from=$until
-    TZ=UTC printf -v first '%(%Y%m%d-%H%M%S)T' "$now"
-    id=$first
-    while [ -e "kept/$id" ]; do id=$first-$((++count)); done
+    local reason=$1 from=$2 until=${3:-$(now)} id files=none folder=kept/current/record lines=${FORK-}
+    if [ "${from:-0}" = 0 ]; then from=''; elif [ "$from" -gt "$until" ]; then from=$until; fi
+    if [ -n "$K_ERROR" ]; then lines+="error=$K_ERROR"$'\n'; fi
+    id=$(free_id kept)
     if [ -n "${4-}" ] && [ -d kept/current/files ]; then
         files=kept folder=kept/current/files
+        if [ -n "$K_OUTDATED" ]; then lines+=$'incomplete=yes\n'; fi
     else
         # A server that fails at each start would otherwise leave the same record every few seconds.
-        [[ $K_LAST != *",$reason,$from" || ! ${K_LAST%%,*} =~ ^[0-9-]+$ ]] || id=${K_LAST%%,*}
+        if [[ $K_LAST == *",$reason,$from" && ${K_LAST%%,*} =~ ^[0-9-]+$ ]]; then id=${K_LAST%%,*}; fi
         K_LAST=$id,$reason,$from
-        rm -rf "$folder" && mkdir "$folder" || return
+        rm -rf "$folder"
+        mkdir "$folder"
     fi
-    printf 'format=1\nreason=%s\nfrom=%s\nuntil=%s\nkept=%s\nexpires=%s\nfiles=%s\n%s' "$reason" "$from" "$until" "$now" \
-        $((now + KEEP_SECONDS)) "$files" "${FORK-}${K_ERROR:+error=$K_ERROR$'\n'}" >"$folder/record" || return
-    # On a full disk, that printf can succeed. An empty record is still better than none if it keeps files.
-    if [ "$files" = none ] && [ ! -s "$folder/record" ]; then return 1; fi
-    sync "$folder/record" 2>/dev/null
-    rm -rf "kept/$id" && mv "$folder" "kept/$id" || return
+    if ! write_record "$folder" "$reason" "$from" "$until" $files "${lines%$'\n'}" ||
+        ! rm -rf "kept/$id" || ! mv "$folder" "kept/$id"; then
+        touch kept/current/failed # this works on a full disk
+        echo "keep: acknowledged writes might be missing ($reason), and no record can be written in $PWD/kept" >&2
+        return 1
+    fi
     sync kept 2>/dev/null
+    if [ -e kept/current/failed ]; then rm -f kept/current/failed; fi
+    if [ $files = kept ]; then K_OUTDATED=''; fi
     K_ERROR='' FORK='' RECORDED=kept/$id
     echo "keep: acknowledged writes might be missing ($reason); see $PWD/kept/$id" >&2
 }

@@ -6,6 +6,7 @@ texts() {
     for kept; do
         shift
         [ -r "$kept" ] && [ -x "$kept" ] || echo "unreadable $kept"
+        if [ -e "$kept/current/failed" ] || [ -e "$kept/current/unrecorded" ]; then echo "failed $kept"; fi
         for copy in "$kept"/[0-9]*; do
             [ ! -d "$copy" ] || echo "copy $copy"
             [ ! -e "$copy/seen" ] || echo "seen $copy"
