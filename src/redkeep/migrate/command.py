@@ -110,7 +110,14 @@ async def migrate(
                     emit(Note(f"{side}."))
                 raise
         endpoint = sides.endpoint if isinstance(sides, Sides) else sides.result.endpoint
-        return replace(sides.result, copied=sides.migration.copied, endpoint=endpoint)
+        return replace(
+            sides.result,
+            copied=sides.migration.copied,
+            endpoint=endpoint,
+            kept_files=sides.migration.kept_files,
+            unloaded_files=sides.migration.unloaded_files,
+            snapshot_at_risk=sides.snapshot_at_risk,
+        )
 
 
 async def _journaled(sides: OldSide, name: str) -> None:

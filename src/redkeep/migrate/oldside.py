@@ -64,6 +64,8 @@ class OldSide:
     new_certificates: bool = False
     #: whether a step has seen a change of roles that the facts do not show
     unsure: bool = False
+    #: as in ``MigrationResult``
+    snapshot_at_risk: bool = False
 
     def __post_init__(self) -> None:
         #: the credentials for the old server

@@ -12,6 +12,10 @@ from redkeep.model.values import Value
 
 #: What the old server refuses: all writes, only those outside scripts, or none.
 Blocked = Literal["all", "commands", "none"]
+SNAPSHOT_AT_RISK = tr(
+    "the old server loads its append-only file, and ignores its snapshot. The migration can overwrite that snapshot, "
+    "and Redkeep cannot reach the file to keep it. If it might have keys that the server lacks, copy it first"
+)
 
 
 class OldClient(Value):
@@ -98,6 +102,11 @@ class MigrationResult(Value):
     #: for "abandoned": which writes the old server lacks, and what to do with the deployment
     given_up: str = ""
     next: str = ""
+    #: as in ``Migration``
+    kept_files: Sequence[str] = ()
+    unloaded_files: Sequence[str] = ()
+    #: whether the old server might have had a snapshot that it has not loaded, and that Redkeep could not keep
+    snapshot_at_risk: bool = False
 
     def as_json(self) -> dict[str, Any]:
         differences = [

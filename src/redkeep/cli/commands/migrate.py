@@ -185,9 +185,30 @@ def migrate(
     if result.phase == "settings-written":
         show(result, json, lambda written: _settings_text(written, source, access, copy=copy))
     else:
-        show(result, json, lambda migrated: _text(migrated, cluster=spec.mode == "cluster"))
+        show(
+            result,
+            json,
+            lambda migrated: joined(
+                "\n", [*_old_files(migrated), _text(migrated, cluster=spec.mode == "cluster")]
+            ),
+        )
     # Keys that are copied one by one can differ until --cut-over copies the latest changes.
     return 1 if result.different and not (result.copied or abandon) else 0
+
+
+def _old_files(result: MigrationResult) -> list[str]:
+    lines = []
+    if result.unloaded_files:
+        text = tr(
+            "WARNING: The old server has not loaded {files}, so that data is not migrated. To load it, see {explain}",
+            files=", ".join(map(clean, result.unloaded_files)),
+            explain=Run("explain", "data-not-loaded").conditional,
+        )
+        lines.append(wrapped(text))
+    if result.kept_files:
+        lines.append(tr("The old server's files from before the migration are kept in:"))
+        lines += [f"  {clean(folder)}" for folder in result.kept_files]
+    return lines
 
 
 def _text(result: MigrationResult, *, cluster: bool) -> str:
@@ -351,6 +372,14 @@ def _before_cutover_text(result: MigrationResult, *, cluster: bool) -> str:
             ]
         lines.append("  " + Run("migrate", result.source, "--copy"))
         return joined("\n", lines)
+    elif result.unloaded_files or result.snapshot_at_risk:
+        summary = wrapped(
+            tr(
+                "The {keys:,} keys in the old server's memory are copied and equal. Keys that are only in its files "
+                "are not.",
+                keys=result.keys,
+            )
+        )
     else:
         behind = max(1, round(result.behind_ms))
         summary = tr(

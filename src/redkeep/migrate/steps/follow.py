@@ -31,6 +31,7 @@ from redkeep.migrate.replication.tls import open_tunnels
 from redkeep.migrate.result import Change, MigrationResult
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.front import require_front, stand_in_front
+from redkeep.migrate.steps.oldfiles import keep_old_files, warn_of_snapshot
 from redkeep.migrate.steps.settings import stop_replicating
 from redkeep.model.events import Note, question
 from redkeep.model.finding import listed
@@ -132,6 +133,7 @@ async def may_begin(sides: Sides) -> None:
             )
         )
     require_front(sides)
+    await warn_of_snapshot(sides)
     await sides.confirm(text, detail)
 
 
@@ -143,6 +145,7 @@ async def change_to_copy(sides: Sides) -> None:
 
 async def first_copy(sides: Sides) -> None:
     await sides.store()  # the warnings
+    await keep_old_files(sides)
     await stand_in_front(sides)
     sides.result = replace(await _copy(sides), settings=sides.result.settings)
 
@@ -153,6 +156,7 @@ async def follow_again(sides: Sides) -> None:
     if not sides.migration.copied:
         await sides.lead_proxies()
         await open_tunnels(sides, restart=False)
+        await keep_old_files(sides)
         await replicate_from_old(sides)
 
 

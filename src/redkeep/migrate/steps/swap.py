@@ -57,6 +57,7 @@ from redkeep.migrate.steps.copyswap import verify_copied
 from redkeep.migrate.steps.fence import blocked_writes
 from redkeep.migrate.steps.front import cutover_changes, hold_connections
 from redkeep.migrate.steps.notices import end_false_notices
+from redkeep.migrate.steps.oldfiles import keep_old_files, warn_of_snapshot
 from redkeep.migrate.steps.sentinels import warn_about_old_members
 from redkeep.migrate.steps.settings import (
     AS_REPLICA,
@@ -89,6 +90,7 @@ async def compare(sides: Sides) -> None:
     await open_tunnels(sides, restart=False)
     await sides.old_primaries.refresh()
     await check_databases(sides)
+    await keep_old_files(sides)  # it might have restarted since the first step
     await replicate_from_old(sides)
     await check_room(sides, back=False)
     sides.skipped = await skipped_commands(sides.new)
@@ -111,6 +113,7 @@ async def may_swap(sides: Sides) -> None:
             old=sides.old.engine.name,
             new=sides.new.engine.name,
         )
+    await warn_of_snapshot(sides)
     await sides.confirm_cutover(detail, [*await cutover_changes(sides), *changes])
 
 

@@ -20,6 +20,7 @@ _ADDED = {
     "migrate end": ("ending", "moved_at"),
     "migrate notices": ("earlier_copies",),
     "migrate modules": ("left_behind",),
+    "migrate files": ("kept_files", "unloaded_files"),
 }
 REQUESTS = (MIGRATE, *_ADDED)
 
@@ -71,6 +72,9 @@ class Migration(Value):
     earlier_copies: Sequence[str] | None = None
     #: the data of modules that a copy may leave behind, because of --accept-loss (``migrate/checks/modules.py``)
     left_behind: Sequence[str] = ()
+    #: ``HOST:FOLDER`` of the old server's kept files, and the names of those that it had not loaded (``oldfiles.py``)
+    kept_files: Sequence[str] = ()
+    unloaded_files: Sequence[str] = ()
 
     @classmethod
     def read(cls, requests: Mapping[str, Any]) -> Migration | None:
