@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import subprocess
 import time
 
 import pytest
@@ -12,6 +11,7 @@ from tests.live.servers import until
 from tests.live.site import Site
 from tests.live.test_kept import data_folder, deployed, names
 from tests.live.test_recovery import Power, info
+from tests.looks import look_here
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 SHAPES = {"standalone": 2, "sentinel": 2, "cluster": 6}
@@ -20,7 +20,7 @@ SHAPES = {"standalone": 2, "sentinel": 2, "cluster": 6}
 def look(site, port):
     """As the timer does."""
     data = data_folder(site, port)
-    subprocess.run([data.parents[1] / "bin/keep", data.parent], check=True)
+    look_here(data.parents[1], data.parent)
 
 
 def replicated(folder, build, mode, persistence):
@@ -149,5 +149,6 @@ def test_restore_does_not_wait_for_the_timer(tmp_path):
         old.set("{b}lost", 1)
         old.replicaof("127.0.0.1", ports[1])
         until(lambda: old.info()["master_link_status"] == "up", seconds=120)
+        assert "{b}lost" in site.run("kept", "show", "--all").ok().text
         site.run("kept", "restore", "--all", "--yes").ok()
         assert new.get("{b}lost") == "1"

@@ -8,7 +8,15 @@ from typing import TYPE_CHECKING
 from redkeep.cli.output import bullets, clean, wrapped
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.lossnotices import cause, clock_time, loss_notices, missing_writes, no_files
+from redkeep.model.lossnotices import (
+    INCOMPLETE,
+    WAITING,
+    cause,
+    clock_time,
+    loss_notices,
+    missing_writes,
+    no_files,
+)
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
@@ -39,6 +47,10 @@ def listing_text(listing: Listing) -> str:
     parts = [_record_text(copy) for copy in listing.copies]
     if with_files := [copy for copy in listing.copies if copy.files and copy.after_fork != "no"]:
         parts.append(_advice(tr("To see the keys that differ"), Run("kept show", _target(with_files))))
+    elif any(copy.waiting for copy in listing.copies):
+        parts.append(
+            tr("If that disk is full, make room on it. A minute later, run:") + "\n  " + Run("kept list")
+        )
     elif listing.copies:
         parts.append(
             _advice(tr("To end the notice"), Run("kept dismiss", _target(listing.copies)).conditional)
@@ -52,8 +64,11 @@ def listing_text(listing: Listing) -> str:
 
 def _record_text(copy: KeptCopy) -> str:
     lines = [copy.id, _indented(f"W{missing_writes([copy])[1:]}: {cause(copy)}.")]
+    if copy.waiting:
+        return "\n".join([*lines, _indented(WAITING), f"    {copy.host}:{clean(copy.path)}"])
     if copy.files:
         lines += [_indented(_BEFORE_RESTORE)] * copy.before_restore
+        lines += [_indented(INCOMPLETE)] * copy.incomplete
         size = human(copy.size)
         kept = (
             tr("Old files ({size}) are kept until {time} in:", size=size, time=clock_time(copy.expires))
@@ -118,7 +133,10 @@ def _key_lines(title: str, keys: Sequence[Difference], limit: int) -> list[str]:
 def restored_text(result: Comparisons, request: Request) -> str:
     parts = []
     for found in result.copies:
-        lines = [found.copy.id, *_not_read(found)]
+        if found.copy.waiting:
+            parts.append(_record_text(found.copy))
+            continue
+        lines = [found.copy.id, *_not_read(found), *[_indented(INCOMPLETE)] * found.copy.incomplete]
         if written := found.written:
             counts = tr("Keys written back: {count:,}.", count=written.restored)
             if request.replace:
@@ -144,7 +162,8 @@ def restored_text(result: Comparisons, request: Request) -> str:
 
 
 def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *, restored: bool) -> str:
-    target = request.ids or ["--all"]
+    is_waiting = any(found.copy.waiting for found in result.copies)  # such a copy gets another ID
+    target = ["--all"] if is_waiting or not request.ids else request.ids
     has_more = any(found.modules_left_out for found in result.copies)
     options = [
         *(() if request.match == "*" and not has_more else ("--keys", request.match)),
@@ -154,7 +173,9 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
     steps = []
     wanted = [found for found in result.copies if not found.copy.before_restore]
     if not restored and any(found.missing for found in wanted):
-        ids = target if len(wanted) == len(result.copies) else [found.copy.id for found in wanted]
+        ids = (
+            target if is_waiting or len(wanted) == len(result.copies) else [found.copy.id for found in wanted]
+        )
         if not all(found.certain for found in wanted if found.missing):
             steps.append(
                 wrapped(
@@ -165,7 +186,11 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
                 )
             )
         steps.append(_advice(tr("To write back the missing keys"), Run("kept restore", *ids, *options)))
-    if not request.replace and len(result.copies) == len(wanted) == 1 and result.copies[0].changed:
+    if (
+        not (request.replace or is_waiting)
+        and len(result.copies) == len(wanted) == 1
+        and result.copies[0].changed
+    ):
         command = Run("kept restore", result.copies[0].copy.id, *options, "--replace")
         if wanted[0].certain and not wanted[0].changed_since:
             steps.append(_advice(tr("To overwrite the other values with the old ones"), command))
@@ -173,7 +198,8 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
             steps.append(
                 wrapped(tr("The deployment's values can be newer, and --replace would undo their changes."))
             )
-    if not has_more and any(not found.copy.dismissed for found in result.copies):
+    lacks_writes = is_waiting or any(found.copy.incomplete for found in result.copies)
+    if not (has_more or lacks_writes) and any(not found.copy.dismissed for found in result.copies):
         steps.append(
             _advice(
                 tr("To end the notice and delete the old files"), Run("kept dismiss", *target).conditional
@@ -218,6 +244,8 @@ def dismissed_text(result: Dismissed) -> str:
 
 
 def _not_read(found: Comparison) -> list[str]:
+    if found.copy.waiting and found.copy.unusable:
+        return []
     lines = [wrapped(problem, "    - ", "      ") for problem in found.problems]
     return [_indented(tr("Not everything could be read:")), *lines] if lines else []
 
@@ -232,7 +260,7 @@ def _unreachable(hosts: Mapping[str, str]) -> list[str]:
 
 
 def _target(copies: Sequence[KeptCopy]) -> str:
-    return copies[0].id if len(copies) == 1 else "--all"
+    return copies[0].id if len(copies) == 1 and not copies[0].waiting else "--all"
 
 
 def _advice(text: str, command: Run) -> str:

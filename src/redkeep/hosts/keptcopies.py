@@ -23,10 +23,12 @@ RECORD_FORMAT = 1
 #: Enough for thousands of records.
 _MAX_BYTES = 2_000_000
 _MAX_ERROR_LENGTH = 300
+#: The exit status on a host of a release that keeps no copies.
+_NO_SUCH_PROGRAM = 127
 
 _KEPT = r"/(?P<port>\d{1,5})/data/kept"
 _LINE = re.compile(
-    rf"(?:(?P<kind>folder|unreadable|copy|seen|size (?P<size>\d{{1,18}})) )?(?P<kept>/.*?{_KEPT})"
+    rf"(?:(?P<kind>folder|unreadable|failed|copy|seen|size (?P<size>\d{{1,18}})) )?(?P<kept>/.*?{_KEPT})"
     r"(?:/(?P<name>[\w-]{1,40})(?:/(?P<file>[\w./-]+))?)?(?::(?P<text>.*))?",
     re.ASCII,
 )
@@ -53,9 +55,19 @@ async def read_kept(host: Host, base: str, user: str) -> tuple[KeptCopy, ...]:
     return parse_kept(await query_kept(host, base, user), host.name)
 
 
-async def record_now(host: Host, keep_script: str) -> None:
-    """Lets the host record which servers have replaced their data. Its timer would be up to a minute late."""
-    await host.run(shlex.quote(keep_script), timeout=120.0, check=False)
+async def record_now(host: Host, keep_script: str) -> bool:
+    """Lets the host record which servers have replaced their data, and returns whether that has worked.
+
+    Its timer would be up to a minute late.
+    """
+    result = await host.run(shlex.quote(keep_script), timeout=120.0, check=False)
+    return result.status in (0, _NO_SUCH_PROGRAM)
+
+
+def failed_look(host: str, port: int, kept: str) -> KeptCopy:
+    """Stands for the record that the host could not write in the folder ``kept``."""
+    problem = tr("its host's last look has failed")
+    return KeptCopy(host, port, f"{kept}/current", problem=problem, unusable=True, waiting=True)
 
 
 def parse_missed_restores(output: str) -> tuple[tuple[str, int], ...]:
@@ -72,10 +84,13 @@ def parse_kept(output: str, host: str) -> tuple[KeptCopy, ...]:
     files: dict[str, dict[str, int]] = defaultdict(dict)
     seen: set[str] = set()
     unreadable: dict[str, int] = {}
+    failed: list[KeptCopy] = []
     for line in filter(None, map(_LINE.fullmatch, lines)):
         port, path = int(line["port"]), f"{line['kept']}/{line['name']}"
         if line["kind"] == "unreadable" or (line["kind"] == "folder" and "end" not in lines):
             unreadable[line["kept"]] = port
+        elif line["kind"] == "failed":
+            failed.append(failed_look(host, port, line["kept"]))
         elif line["kind"] == "copy" and line["name"]:
             ports[path] = port
         elif line["kind"] == "seen":
@@ -93,7 +108,7 @@ def parse_kept(output: str, host: str) -> tuple[KeptCopy, ...]:
         KeptCopy(host, port, p, problem=tr("the folder cannot be read"), unusable=True)
         for p, port in unreadable.items()
     ]
-    return tuple(copies)
+    return (*copies, *failed)
 
 
 def _copy(
@@ -117,7 +132,8 @@ def _copy(
         kept=_time(record.get("kept")),
         expires=_time(record.get("expires")),
         files=files,
-        removed=record.get("files") == "removed",
+        removed=record.get("files") == "removed" and not files,  # the host writes that first
+        incomplete=record.get("incomplete") == "yes",
         dismissed=dismissed,
         error=record.get("error", "")[:_MAX_ERROR_LENGTH],
         fork=Position.parse(record.get("fork_id"), record.get("fork_offset")),

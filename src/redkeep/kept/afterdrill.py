@@ -45,7 +45,7 @@ async def dismiss_if_equal(spec: Spec, file: Path, ids: Collection[str], approve
 
 async def _is_equal(deployment: Session, state: State, copy: KeptCopy) -> bool:
     """In a Cluster, the keys of the other shards count as differences."""
-    if copy.problem or copy.removed or copy.reason == "damaged" or copy.size > _MAX_BYTES:
+    if copy.problem or copy.removed or copy.incomplete or copy.reason == "damaged" or copy.size > _MAX_BYTES:
         return False
     async with primaries_of_deployment(deployment, state) as live:
         await live.refresh()

@@ -9,12 +9,14 @@ from pathlib import Path
 
 from redkeep.errors import HostUnreachable, RefusedError, UsageError
 from redkeep.hosts.shell import as_user
+from redkeep.kept.waiting import before_next_look
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, confirm, question
 from redkeep.model.finding import listed
 from redkeep.model.kept import KeptCopy, undismissed
+from redkeep.model.lossnotices import MAKE_ROOM
 from redkeep.model.sizes import human
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
@@ -56,22 +58,23 @@ async def observed_deployment(
 
 
 async def list_copies(spec: Spec, file: Path, *, approve: Approve) -> Listing:
-    async with observed_deployment(spec, file, approve) as (_, state):
-        return Listing(undismissed(state.observed.kept), unreachable_hosts(state))
+    async with observed_deployment(spec, file, approve) as (deployment, state):
+        copies = (*undismissed(state.observed.kept), *await before_next_look(deployment, state))
+        return Listing(copies, unreachable_hosts(state))
 
 
 def unreachable_hosts(state: State) -> dict[str, str]:
     return {name: h.reason for name, h in state.observed.hosts.items() if isinstance(h, Unreachable)}
 
 
-def choose(state: State, ids: Sequence[str], file: Path) -> list[KeptCopy]:
+def choose(state: State, ids: Sequence[str], file: Path, waiting: Sequence[KeptCopy] = ()) -> list[KeptCopy]:
     """Returns the copies with these IDs, newest first. Without IDs, returns all that are not dismissed.
 
     The part of an ID after the slash is enough if only one copy has it, and all hosts answer.
     """
     if not ids:
-        return list(reversed(undismissed(state.observed.kept)))
-    copies, down, chosen = state.observed.kept, unreachable_hosts(state), set()
+        return list(reversed((*undismissed(state.observed.kept), *waiting)))
+    copies, down, chosen = (*state.observed.kept, *waiting), unreachable_hosts(state), set()
     for name in ids:
         matches = [copy.id for copy in copies if name in (copy.id, copy.id.rpartition("/")[2])]
         if (host := name.partition(":")[0]) in down:
@@ -94,6 +97,9 @@ def choose(state: State, ids: Sequence[str], file: Path) -> list[KeptCopy]:
 
 def require_known_format(copy: KeptCopy) -> None:
     """Raises ``RefusedError`` unless this Redkeep can tell which files belong to the copy."""
+    if copy.unusable and copy.waiting:
+        what = tr("the host's last look has failed, and old files may wait in this folder without a record")
+        raise RefusedError(what, where=f"{copy.host}:{copy.path}", next=MAKE_ROOM)
     if copy.unusable:
         hint = (
             tr("upgrade Redkeep")

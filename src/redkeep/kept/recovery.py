@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from collections.abc import Sequence
 from dataclasses import replace
@@ -10,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UnreadableData, UsageError
-from redkeep.hosts.keptcopies import record_now
 from redkeep.kept.loading import LoadedCopy, load_copy
 from redkeep.kept.lostkeys import lost_keys
 from redkeep.kept.records import choose, observed_deployment, require_known_format, unreachable_hosts
 from redkeep.kept.undo import prepare_undo, require_undoable
+from redkeep.kept.waiting import before_next_look, look_now
 from redkeep.kept.writeback import Written, require_room, write_back
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.datafiles.content import text_of
@@ -29,7 +28,6 @@ from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.door import begin_change
-from redkeep.run.observing import current_state
 from redkeep.run.session import Session
 
 
@@ -106,7 +104,8 @@ class Comparisons(Value):
 async def show(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
     """Lists the keys that differ. Changes nothing on the hosts."""
     async with observed_deployment(spec, file, approve) as (deployment, state):
-        return await _each_copy(deployment, state, request, None, emit)
+        copies = choose(state, request.ids, file, await before_next_look(deployment, state))
+        return await _each_copy(deployment, state, copies, request, None, emit)
 
 
 async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
@@ -120,18 +119,22 @@ async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve,
     async with observed_deployment(spec, file, approve) as (deployment, state):
         await begin_change(deployment, "kept restore", state)
         async with deployment.locked("kept restore"):
-            if not request.ids:
-                hosts = deployment.fleet.reachable_hosts.values()
-                await asyncio.gather(*(record_now(host, deployment.layout.keep) for host in hosts))
-                state = await current_state(deployment, state)
-            return await _each_copy(deployment, state, request, approve, emit)
+            is_recorded = request.ids and not any(name.endswith("current") for name in request.ids)
+            state, failed = (state, []) if is_recorded else await look_now(deployment, state)
+            copies = choose(state, request.ids, file, failed)
+            return await _each_copy(deployment, state, copies, request, approve, emit)
 
 
 async def _each_copy(
-    deployment: Session, state: State, request: Request, approve: Approve | None, emit: Emit
+    deployment: Session,
+    state: State,
+    copies: Sequence[KeptCopy],
+    request: Request,
+    approve: Approve | None,
+    emit: Emit,
 ) -> Comparisons:
     """Compares one copy after the other, so that only one is in memory. With ``approve``, also restores each."""
-    copies, results = choose(state, request.ids, deployment.file), []
+    results = []
     replaced = [copy.id for copy in copies if copy.files and copy.before_restore]
     left_out = replaced if approve and request.match == "*" else []
     if left_out and (request.ids or len(left_out) == sum(bool(copy.files) for copy in copies)):

@@ -28,7 +28,7 @@ class KeptCopy(Value):
     since: int | None = None
     until: int | None = None
     kept: int | None = None
-    #: when the host deletes the folder
+    #: the earliest time at which the host deletes the folder
     expires: int | None = None
     #: name -> size in bytes of each data file
     files: Mapping[str, int] = field(default_factory=dict)
@@ -50,6 +50,10 @@ class KeptCopy(Value):
     written: int | None = None
     #: whether a restore that this host has missed has replaced these keys on purpose
     before_restore: bool = False
+    #: whether the server had saved later writes in other files, which the sync has deleted
+    incomplete: bool = False
+    #: whether the host has not written the record yet, so that the files are still in ``kept/current``
+    waiting: bool = False
 
     @property
     def after_fork(self) -> Answer:
@@ -66,7 +70,7 @@ class KeptCopy(Value):
     @property
     def id(self) -> str:
         """Names the copy in the whole deployment: ``sz-1:6379/20260301-021500``."""
-        return f"{self.node}/{self.path.rpartition('/')[2]}"
+        return f"{self.node}/{'current' if self.waiting else self.path.rpartition('/')[2]}"
 
     @property
     def size(self) -> int:
@@ -81,7 +85,7 @@ class KeptCopy(Value):
             },
             "files": sorted(self.files),
             "bytes": self.size,
-            **self.as_dict("removed", "dismissed", "error", "problem", "after_fork"),
+            **self.as_dict("removed", "dismissed", "error", "problem", "after_fork", "incomplete", "waiting"),
         }
 
 

@@ -14,6 +14,15 @@ from redkeep.model.values import Value
 #: Records that follow each other within this time belong to one incident, and share a notice.
 _INCIDENT_SECONDS = 6 * 3600
 _MAX_NOTICES = _MAX_PLACES = 3
+#: Two hosts that record the same loss can differ by this time: each looks once a minute.
+_LOOK_SECONDS = 120
+
+INCOMPLETE = tr(
+    "The old files may be incomplete: the server had saved its last writes in newer files, which the sync has "
+    "deleted. A backup might have them."
+)
+WAITING = tr("The host has not written the record yet. Old files may wait in:")
+MAKE_ROOM = tr("if that disk is full, make room on it. The host looks again every minute")
 
 _REASONS = {
     "former-primary": tr("{node} was the primary, and then copied another primary's data"),
@@ -38,15 +47,36 @@ class LossNotice(Value):
 
 def loss_notices(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> list[LossNotice]:
     """Returns one notice for each incident. ``copies`` are oldest first. ``stores_writes``: backups have each write."""
+    recorded = [copy for copy in copies if not copy.waiting]
+    with_files = [copy for copy in recorded if copy.files and copy.after_fork != "no"]
+    # A notice that names files has no period for which there are none.
+    covered = [copy for copy in recorded if any(_overlap(copy, other) for other in with_files)]
+    kinds = [_incidents(covered), _incidents([copy for copy in recorded if copy not in covered])]
+    while sum(map(len, kinds)) > _MAX_NOTICES:
+        most = max(kinds, key=len)
+        most[:2] = [most[0] + most[1]]
+    incidents = sorted([*kinds[0], *kinds[1]], key=lambda incident: incident[0].until or 0)
+    notices = [_notice(incident, stores_writes) for incident in incidents]
+    if waiting := tuple(copy for copy in copies if copy.waiting):
+        places = tuple(f"{copy.host}:{copy.path}" for copy in waiting)
+        advice = tr("If that disk is full, make room on it. A minute later, run:")
+        notices.append(LossNotice(waiting, _what(waiting), WAITING, places, advice, Run("kept list")))
+    return notices
+
+
+def _overlap(one: KeptCopy, other: KeptCopy) -> bool:
+    begins = (copy.since or copy.until or 0 for copy in (one, other))
+    return one is other or max(begins) <= min(one.until or 0, other.until or 0) + _LOOK_SECONDS
+
+
+def _incidents(copies: Sequence[KeptCopy]) -> list[list[KeptCopy]]:
     incidents: list[list[KeptCopy]] = []
     for copy in copies:
         if incidents and (copy.until or 0) - (incidents[-1][-1].until or 0) <= _INCIDENT_SECONDS:
             incidents[-1].append(copy)
         else:
             incidents.append([copy])
-    while len(incidents) > _MAX_NOTICES:
-        incidents[:2] = [incidents[0] + incidents[1]]
-    return [_notice(incident, stores_writes) for incident in incidents]
+    return incidents
 
 
 def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
@@ -61,6 +91,8 @@ def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
             if expires
             else tr("The old files are kept in:")
         )
+        if any(copy.incomplete for copy in with_files):
+            files = joined(" ", [INCOMPLETE, files])
         advice, command = (
             tr("To see the keys that differ:"),
             Run("kept show", shown[0].id if len(shown) == 1 else "--all"),
@@ -115,6 +147,8 @@ def no_files(copies: Sequence[KeptCopy]) -> str:
 
 def cause(copy: KeptCopy) -> str:
     """Returns a sentence such as "sz-1:6379 had files that were cut off or damaged"."""
+    if copy.problem and copy.waiting:
+        return tr("the last look at the files of {node} has failed", node=copy.node)
     if copy.problem:
         return tr("{node} has a kept copy, but {problem}", node=copy.node, problem=copy.problem)
     if copy.reason == "damaged" and copy.error:

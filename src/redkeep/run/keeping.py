@@ -16,11 +16,22 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.kept import KeptCopy
 from redkeep.model.lossnotices import cause, missing_writes
-from redkeep.model.topology import NodeView
-from redkeep.planning.desired import DesiredNode
+from redkeep.model.topology import NodeView, Observed
+from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.context import Context
 from redkeep.run.snapshots import save_snapshot
+
+
+def awaiting_notice(desired: Desired, observed: Observed) -> list[DesiredNode]:
+    """Returns the former primaries whose data a full sync has replaced since their host's last look."""
+    return [
+        node
+        for node, view in desired.answering_servers(observed)
+        # Several switchovers in a minute also change the history, but without a full sync.
+        if view.info.get("second_repl_offset") == "-1" and (facts := observed.facts.get(node.host))
+        if (heard := facts.heard.get(node.paths.name)) and heard.awaits_notice(view.info)
+    ]
 
 
 @contextlib.asynccontextmanager

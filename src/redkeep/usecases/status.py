@@ -39,6 +39,7 @@ from redkeep.run.fixes import known_updates, state_and_software
 from redkeep.run.health.applied import as_applied
 from redkeep.run.health.assess import assess, pending_steps
 from redkeep.run.jobs.lastrestore import restore_lines
+from redkeep.run.keeping import awaiting_notice
 from redkeep.run.migration.observing import no_hosts_error
 from redkeep.run.olderfile import might_be_older, older_file_risk
 from redkeep.run.opening import open_for_look
@@ -234,7 +235,7 @@ async def status(
 
 
 def _coming_notices(desired: Desired, observed: Observed) -> list[str]:
-    """Several switchovers in a minute also change the history, but without a full sync."""
+    failed = {(copy.host, copy.port) for copy in observed.kept if copy.waiting}
     return [
         tr(
             "{node} was a primary, and has just copied the data of another one, so writes may be missing. Within a "
@@ -242,9 +243,8 @@ def _coming_notices(desired: Desired, observed: Observed) -> list[str]:
             node=node.name,
             status=Run("status").conditional,
         )
-        for node, view in desired.answering_servers(observed)
-        if view.info.get("second_repl_offset") == "-1" and (facts := observed.facts.get(node.host))
-        if (heard := facts.heard.get(node.paths.name)) and heard.awaits_notice(view.info)
+        for node in awaiting_notice(desired, observed)
+        if (node.host, node.number) not in failed
     ]
 
 

@@ -68,6 +68,8 @@ def kept_fact(texts: Texts, copy: Copy) -> str:
 
 
 def kept_advice(texts: Texts, copy: Copy) -> str:
+    if copy.get("waiting"):
+        return texts.tr("The host could not write the record. See: {kept_list}", kept_list=Run("kept list"))
     if copy["files"]:
         return texts.tr(
             "The old files are kept. To see the keys that differ: {kept_show}",
