@@ -111,9 +111,12 @@ def nothing_lost(world: World) -> None:
             if not any(_covers(world, notice, ledger[n]) for notice in world.notices.values())
         ]
 
-    if unreported() and not within(
-        _NOTICE_S, lambda: world.status() and not unreported(), pause=5, lab=world.place.lab
-    ):
+    def is_reported() -> bool:
+        for host in sorted({node.host for node in world.servers} - world.down):
+            world.place.shell(host, f"{world.place.base}/bin/keep")  # as its timer does
+        return bool(world.status()) and not unreported()
+
+    if unreported() and not within(_NOTICE_S, is_reported, pause=2, lab=world.place.lab):
         periods = [(n["node"], n["reason"], n["from"], n["until"]) for n in world.notices.values()]
         raise Violation("silent-loss", f"{describe(world, unreported())}; notices: {periods}")
     world.log(f"as the manual says: {describe(world, missing)}")

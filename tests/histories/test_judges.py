@@ -58,6 +58,7 @@ def world(tmp_path):
             file={"persistence": "aof"},
             admin=old.access.login,
             servers=[node],
+            down=set(),
             with_role=lambda role: [node],
             status=lambda: {"suggestions": []},
             notices={},

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.servers import downloaded
+from tests.looks import look_in_lab
 
 from . import Lab
 from .conftest import LabFactory
@@ -133,8 +134,7 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
             eventually(site.client).set("key", value)
         timestamp = datetime.now(UTC)
         time.sleep(5)
-        for _ in range(2):
-            lab.exec("a11", "systemctl start redkeep-shop-backup-writes.service", check=False)
+        look_in_lab(lab, ["a11"], "shop", "backup-writes")
         return f"{timestamp:%Y-%m-%dT%H:%M:%SZ}"
 
     def restore_and_get(timestamp: str) -> str:

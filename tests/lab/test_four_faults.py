@@ -12,6 +12,7 @@ import pytest
 from tests.live.backup.test_aof_off import is_offered
 from tests.live.everykind.engines import this_second
 from tests.live.servers import until
+from tests.looks import look_in_lab
 
 from .application import HOST, HostWriter, one_address, write_file
 from .site import Site, eventually
@@ -123,9 +124,9 @@ def test_no_confirmed_write_is_lost_and_a_second_after_each_is_restored(fresh_la
         second, keys = this_second(), all_keys()
         assert keys["left"] == keys["right"], fault.__name__
         seconds[second], deadline = keys, time.monotonic() + 400
-        while not is_offered(site, second):  # the hosts' timers store it
+        while not is_offered(site, second):
             assert time.monotonic() < deadline, fault.__name__
-            time.sleep(10)
+            look_in_lab(site.lab, site.lab.hosts, "shop", "backup-writes")
     for second, keys in seconds.items():
         site.run("restore", "--at", second, "--yes").ok()
         assert eventually(all_keys) == keys, second

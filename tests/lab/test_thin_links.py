@@ -10,6 +10,7 @@ import pytest
 
 from tests.histories.resp import Connection, Login, address_of, ask, info
 from tests.live.servers import until
+from tests.looks import look_in_lab
 
 from . import ballast
 from .site import Site, unit
@@ -129,7 +130,12 @@ def test_promotion_of_a_stale_copy_names_its_age_and_the_newer_store(lab_factory
     lab.network.cut_clouds()
     poor.ask(primary, "SET", "only-in-the-store", 1)
     written = time.time()
-    until(lambda: (poor.site.status()["backup"]["writes"] or 0) > written + 1, seconds=600)
+
+    def is_stored():
+        look_in_lab(lab, lab.hosts, "shop", "backup-writes")
+        return (poor.site.status()["backup"]["writes"] or 0) > written + 1
+
+    until(is_stored, seconds=600)
     lab.power_cut("b11")
     truth = time.time() - written
     said = poor.said("promote", replica, "--yes")

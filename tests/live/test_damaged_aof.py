@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 import redis
@@ -21,6 +22,7 @@ from tests.live.gatelab import APP_PASSWORD, Installed, Lab, start_replication
 from tests.live.servers import until
 from tests.live.site import Site
 from tests.live.test_keep import command_file, keep, records, stop
+from tests.looks import look_here
 from tests.releases.released import WITH_UPDATE, Released, start
 
 pytestmark = [pytest.mark.safety, pytest.mark.live]
@@ -254,7 +256,7 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         os.kill(pid := server.info()["process_id"], signal.SIGKILL)
         until(lambda: server.info()["process_id"] != pid)
         (disk / "ballast").unlink()
-        subprocess.run([f"/var/lib/redkeep/{site.name}/bin/keep"], check=True)
+        look_here(Path("/var/lib/redkeep", site.name))
         assert {copy["reason"] for copy in site.run("status", "--json").json["kept"]} == {"rollback"}
 
         until(lambda: not server.info()["aof_rewrite_in_progress"])

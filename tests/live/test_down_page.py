@@ -14,6 +14,7 @@ import redis
 
 from tests.live.servers import until
 from tests.live.site import Site
+from tests.looks import look_here
 
 pytestmark = [pytest.mark.live]
 
@@ -107,7 +108,8 @@ def test_writes_that_only_the_old_primary_had(deploy):
     follow(site, "The primary stays down", NODE=f"local:{replica}")
     assert not site.admin(replica).exists("order:7")
     follow(site, "A server is stopped", skip="restart")
-    until(lambda: "local:" in site.run("kept", "list").stdout, what="the kept copy")
+    until(lambda: site.admin(primary).info().get("master_link_status") == "up", what="the sync")
+    look_here(Path("/var/lib/redkeep", site.name))
     assert "order:7" in follow(site, "Recent writes are missing")
     assert site.admin(replica).get("order:7") == "paid"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from tests.live.migrate.test_guards import NO_PSYNC, OLD, attempt, fill, make_cl
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import available, running, until
 from tests.live.site import Site
+from tests.looks import look_here
 from tests.terminal import at_terminal
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -209,15 +209,14 @@ def test_emptied_deployment_reports_no_loss_after_a_migration(tmp_path: Path) ->
         stack.callback(site.destroy)
         site.apply()
         site.admin(site.port).set("greeting", "hello")
-        keep = Path("/var/lib/redkeep", site.name, "bin/keep")
-        subprocess.run([keep], check=True)  # as its timer does
+        look_here(Path("/var/lib/redkeep", site.name))
         old = stack.enter_context(running(OLD, tmp_path / "old", NO_DELAY))
         fill(old)
         hint = attempt(site, f"127.0.0.1:{old.port}").error(4, "has keys already")[2]
         site.run(*shlex.split(hint.partition(": redkeep ")[2])).ok()
         for step in (f"127.0.0.1:{old.port}", "--cut-over", "--finish"):
             migrate(site, step)
-        subprocess.run([keep], check=True)
+        look_here(Path("/var/lib/redkeep", site.name))
         assert "loss of writes" not in site.run("status").ok().text
 
 
