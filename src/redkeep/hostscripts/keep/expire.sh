@@ -125,7 +125,9 @@ make_room() {
 
 # freed_kb FOLDER: prints the size of its data files that have no other link.
 freed_kb() {
-    echo $((0 $(find "$1"/{dump.rdb,$AOF_SINGLE,$AOF_FOLDER} -type f -links 1 -printf '+%k' 2>/dev/null)))
+    local sum
+    sum=$(find "$1"/{dump.rdb,$AOF_SINGLE,$AOF_FOLDER} -type f -links 1 -printf '%k+' 2>/dev/null)0
+    echo $((sum))
 }
 
 # missing_kb: prints how much more room the server needs to write a snapshot or to rewrite its files; 0 if unknown.
