@@ -4,6 +4,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from redkeep import hostscripts
 from redkeep.hosts.tools import NEEDED
 
@@ -40,3 +42,18 @@ def test_every_program_of_a_script_is_in_the_list():
     }
     assert {"comm", "flock", "gzip", "sysctl", "xargs"} <= used.keys()
     assert {word: file for word, file in used.items() if word not in known} == {}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "owner"),
+    [
+        (r"date (?!.*-d ).*\+\S*%[sY]|T' -1|EPOCHREALTIME|-mmin|-mtime", "lib/clock.sh"),
+        (r"appendonlydir|appendonly\.aof|\.incr\b|\.manifest| seq \S+ type ", "aof/layout.sh"),
+    ],
+)
+def test_one_file_reads_the_clock_and_one_has_the_layout_of_an_append_only_file(pattern, owner):
+    folder = Path(hostscripts.__file__).parent
+    texts = {file: re.sub(r"(?m)(^| )#.*", "", file.read_text()) for file in folder.rglob("*.sh")}
+    assert [str(file.relative_to(folder)) for file, text in texts.items() if re.search(pattern, text)] == [
+        owner
+    ]
