@@ -48,5 +48,15 @@ def test_the_restore_of_a_release_deletes_nothing_once_applications_are_back(clo
     assert ": keys are missing" not in step.what  # the record is stored before any key is deleted
 
 
+@pytest.mark.parametrize("closed", [False, True])
+@pytest.mark.parametrize("reopened", [False, True])
+@pytest.mark.parametrize("primaries", [{"q": {}}, {"p": FILLED, "q": {}}])
+def test_one_doubtful_primary_is_filled_again_only_while_applications_are_refused(
+    primaries, reopened, closed
+):
+    step = next_step({"restore": {"id": "1", **STAGES["filled"]}}, Facts(False, primaries, closed, reopened))
+    assert (step.action, step.doubtful) == (("fill", ()) if closed else ("ask", ("q",)))
+
+
 def test_without_a_record_there_is_nothing_to_continue():
     assert next_step({}, Facts(running=True)) is None
