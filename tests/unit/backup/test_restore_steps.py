@@ -23,6 +23,9 @@ OPTIONS = RestoreOptions("", None, "", "", None, None, None)
 (MODULES,), (DAMAGED_MODULES,) = (
     complete_backups(snapshot(0, keys, modules="bf=1")) for keys in ("none", None)
 )
+SHARDS = snapshot(0, slots="0-99"), snapshot(0, "none", name="b-1", slots="100-16383")
+(HALF_VERIFIED,) = complete_backups(SHARDS[0] + SHARDS[1])
+(EMPTY,) = complete_backups(snapshot(0, 0))
 
 
 def restore(
@@ -92,6 +95,8 @@ CASES = {
     "no store": ({"has_store": False}, f"file {REPLACES}", "file"),
     "the store fails": ({"safety": RedkeepError("full", where="store", next="retry")}, f"backup file {REPLACES}", "file"),
     "unverified": ({"safety": UNVERIFIED}, f"backup file {REPLACES}", "file"),
+    "one shard is unverified": ({"safety": HALF_VERIFIED}, f"backup file {REPLACES}", "file"),
+    "verified without keys": ({"safety": EMPTY}, f"backup {REPLACES}", GOOD.id),
     "damaged": ({"safety": DAMAGED_MODULES}, f"backup file {REPLACES}", "file"),
     "two primaries": ({"safety": TWICE}, f"backup file {REPLACES}", "file"),
     "modules without a proof": ({"safety": MODULES}, f"backup {REPLACES}", GOOD.id),
