@@ -54,6 +54,14 @@ COPIED = {"node.conf": "#", "dump.rdb": "new"}
             {},
         ),
         ("a replica starts without data", {"TARGET": "", "AT_STOP": ":"}, TAKEN, {"node.conf": "#"}),
+        ("a Cluster node keeps its file", {"NODE_ID": "a"}, TAKEN, COPIED | {"nodes.conf": "new"}),
+        ("that file is missing", {"NODE_ID": "a", "NODES_FILE": "none"}, UNDONE, {}),
+        (
+            "a Sentinel keeps its epochs",
+            {"DIRECTIVES": "epoch", "AT_STOP": 'printf "sentinel %s 1\\n" myid epoch >"$SOURCE"'},
+            TAKEN,
+            {"node.conf": "#", "sentinel.conf": "sentinel epoch 1\n"},
+        ),
         ("its replicas have caught up", {"DRAIN": "true"}, TAKEN, COPIED),
         ("its replicas are behind", {"DRAIN": "false"}, UNDONE, {}),
         ("the host has rebooted", {"BOOT": "earlier"}, "allow", {}),
@@ -65,7 +73,14 @@ def test_a_takeover_uses_only_the_snapshot_of_the_stop(settings, done, data, tmp
     assert separator
     variables = dict.fromkeys(("SERVER_USER", "DIRECTIVES", "PERSISTENCE", "NODE_ID", "DRAIN", "DISCARD"), "")
     variables |= {"FOLDER": tmp_path, "CONFIG": tmp_path / "data/node.conf", "SOURCE": tmp_path / "old.rdb"}
-    variables |= {"TARGET": "dump.rdb", "NEW": "new", "SUPERVISOR": "old", "SELF_UNIT": "x", "AT_STOP": SAVES}
+    variables |= {
+        "NODES_FILE": tmp_path / "old.rdb",
+        "TARGET": "dump.rdb",
+        "NEW": "new",
+        "SUPERVISOR": "old",
+        "SELF_UNIT": "x",
+        "AT_STOP": SAVES,
+    }
     bash(tmp_path, functions + _HOST + main, **(variables | settings))
     assert " ".join((tmp_path / "done").read_text().split()) == done
     assert contents(tmp_path / "data") == data
@@ -74,22 +89,27 @@ def test_a_takeover_uses_only_the_snapshot_of_the_stop(settings, done, data, tmp
 #: Two servers. FAULT runs before each command, and can answer in its place. Each look at the clock takes 300 ms.
 _SERVERS = r"""
 declare -A ROLES=([FROM]=master [TO]=slave) OFFSETS=([FROM]=9 [TO]=9)
-ERRORS=0 NOW=0
+ERRORS=0 NOW=0 NEEDED=0
 eval "$SETUP"
 read_clock() { NOW=$((NOW + 300000)); }
 sleep() { :; }
+roles() { if [ "$NEEDED" = 99 ]; then echo "fenced ${ROLES[TO]}"; else echo "${ROLES[FROM]} ${ROLES[TO]}"; fi; }
 send() {
     REPLY=+OK
     eval "$FAULT"
     case ${*:2} in
         'INFO replication') REPLY=$'#\nrole:'${ROLES[$1]}$'\nmaster_repl_offset:'${OFFSETS[$1]} ;;
         'INFO stats') REPLY=$'#\nunexpected_error_replies:'$ERRORS ;;
-        'REPLICAOF NO ONE') ROLES[$1]=master ;;
-        REPLICAOF*) ROLES[$1]=slave ;;
+        'CONFIG SET min-replicas-to-write'*) NEEDED=$5 ;;
+        'CONFIG GET min-replicas-to-write') REPLY=$NEEDED ;;
+        'CLUSTER FAILOVER TAKEOVER') if [ "$CLUSTER" = "$1" ]; then ROLES[$1]=master; else REPLY=-ERR; fi ;;
+        REPLICAOF*)
+            if [ "$CLUSTER" = "$1" ]; then REPLY=-ERR; elif [ "$3" = NO ]; then ROLES[$1]=master; else ROLES[$1]=slave; fi
+            ;;
     esac
-    if [ "${ROLES[FROM]},${ROLES[TO]},$SETUP" = master,master, ]; then echo two primaries; fi
+    if [[ ${ROLES[FROM]},${ROLES[TO]},$SETUP == master,master, && $NEEDED != 99 ]]; then echo two primaries; fi
 }
-trap 'echo "${ROLES[FROM]} ${ROLES[TO]}"' EXIT
+trap roles EXIT
 """
 MOVED, BACK = "moved slave master", "back master slave"
 
@@ -104,6 +124,22 @@ def at(command, then):
         ("all is well", {}, MOVED),
         ("the replica is behind", {"SETUP": "OFFSETS[TO]=8"}, BACK),
         ("a write just before the fence", at("FROM REPLICAOF 127", "OFFSETS[FROM]=10"), BACK),
+        ("into a Cluster", {"CLUSTER": "TO"}, MOVED),
+        ("into a Cluster, behind", {"CLUSTER": "TO", "SETUP": "OFFSETS[TO]=8"}, BACK),
+        ("out of a Cluster", {"CLUSTER": "FROM"}, "moved fenced master"),
+        ("out of a Cluster, behind", {"CLUSTER": "FROM", "SETUP": "OFFSETS[TO]=8"}, BACK),
+        (
+            "out of a Cluster, again",
+            {"CLUSTER": "FROM", "SETUP": "ROLES[TO]=master NEEDED=99"},
+            "moved fenced master",
+        ),
+        (
+            "out of a Cluster, not fenced",
+            {"CLUSTER": "FROM", "SETUP": "ROLES[TO]=master"},
+            "unsure master master",
+        ),
+        ("a server that cannot pause", {"MIN_REPLICAS": 0}, MOVED),
+        ("that one, behind", {"MIN_REPLICAS": 0, "SETUP": "OFFSETS[TO]=8"}, BACK),
         ("no offsets", {"SETUP": "OFFSETS[TO]= OFFSETS[FROM]="}, BACK),
         ("the replica has skipped a write", {"SETUP": "ERRORS=1"}, BACK),
         ("the fence is refused", at("FROM REPLICAOF 127", "REPLY=-ERR; return"), BACK),
@@ -128,7 +164,61 @@ def at(command, then):
 def test_a_cutover_promotes_only_a_replica_with_every_write(settings, expected, tmp_path):
     functions, separator, main = script("migrate/cutover").rpartition("\nlist_readers\n")
     variables = dict.fromkeys(("CLUSTER", "MIN_REPLICAS", "MUST_SAVE", "SETUP", "FAULT"), "")
-    variables |= {"LOCK": "lock", "SKIPPED": 0, "FOLLOW_HOST": "new", "FOLLOW_PORT": 1}
+    variables |= {"LOCK": "lock", "NO_WRITES": 99, "SKIPPED": 0, "FOLLOW_HOST": "new", "FOLLOW_PORT": 1}
     text = functions + _SERVERS + separator + main
     verdict, roles = bash(tmp_path, text, "COMPLETE=yes", **(variables | settings)).stdout.splitlines()
     assert f"{verdict.split()[0]} {roles}" == expected
+
+
+_MEMORY = r"""
+open_node() { CLI=yes; }
+as_user() { "${@:2}"; }
+snapshot() { : >"$TEMP/snapshot.log"; printf '%s' "$SENT"; return "$STATUS"; }
+set -- "$PWD" dump.rdb
+"""
+
+
+@table(("sent", "status", "expected"), [
+    ("with an end mark", "keys" + "a" * 40, 0, "keys"),
+    ("without one", "keys" + "a" * 39, 0, "keys" + "a" * 39),
+    ("the transfer breaks", "ke", 1, "old"),
+])  # fmt: skip
+def test_only_a_whole_snapshot_of_the_memory_replaces_the_file(sent, status, expected, tmp_path):
+    write(tmp_path, {"data/dump.rdb": "old"})
+    functions, separator, main = script("nodes/savememory").rpartition("\nTEMP=$(mktemp -d)")
+    done = bash(tmp_path, functions + _MEMORY + separator + main, SENT=sent, STATUS=status, SERVER_USER="")
+    assert (done.returncode, contents(tmp_path / "data")["dump.rdb"]) == (status, expected)
+
+
+#: Units and processes are stand-ins. The script reads the test's folder in place of /proc and /etc.
+_UNITS = r"""
+ss() { echo "users:((\"$PROGRAM\",pid=7,fd=6))"; }
+systemctl() {
+    case $* in
+        'show -p MainPID'*) echo "MainPID=$MAIN" ;;
+        show*) echo "ExecStart=$PWD/old.conf" ;;
+        stop*) echo "$*" >>done ;;
+    esac
+}
+set -- 6379 "$PWD/node.conf"
+"""
+KEPT = "kept\nstop old.service\n"
+
+
+@table(("settings", "files", "done"), [
+    ("an old server", {}, {}, KEPT),
+    ("its snapshots cannot be kept", {"KEEP_DATA": "false"}, {}, "stop old.service\n"),
+    ("it was replaced", {}, {"node.conf": ""}, ""),
+    ("another program", {"PROGRAM": "nginx"}, {}, ""),
+    ("Redkeep's own service", {}, {"proc/7/cgroup": "0::/system.slice/redkeep-a.service"}, ""),
+    ("the unit has another main process", {"MAIN": 8}, {}, ""),
+    ("a server that no takeover has touched", {}, {"old.conf": "user other on"}, ""),
+])  # fmt: skip
+def test_only_the_server_of_an_interrupted_takeover_is_stopped(settings, files, done, tmp_path):
+    usual = {"proc/7/cgroup": "0::/system.slice/old.service", "old.conf": "user redkeep on", "done": ""}
+    write(tmp_path, usual | files)
+    (tmp_path / "proc/7/cwd").symlink_to(tmp_path)
+    text = script("takeover/stopold").replace("/proc/", "proc/").replace("/etc/", "etc/")
+    variables = {"PROGRAM": "redis-server", "MAIN": 7, "KEEP_DATA": "echo kept >>done"} | settings
+    assert bash(tmp_path, _UNITS + text, **variables).returncode == 0
+    assert (tmp_path / "done").read_text() == done
