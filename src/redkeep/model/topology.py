@@ -197,6 +197,11 @@ class NodeView(Value):
     modules: tuple[LoadedModule, ...] = ()
 
     @property
+    def newness(self) -> tuple[bool, int, int]:
+        """Orders the copies of a shard by their data. After a restart, offsets can be 0, and then the keys decide."""
+        return self.keys > 0, self.offset, self.keys
+
+    @property
     def is_barred_since_start(self) -> bool:
         """Whether its gate keeps it out of the Sentinels' elections until it has synced (``hostscripts/bar/``)."""
         return self.info.get("cluster_enabled") != "1" and BAR.items() <= self.config.items()

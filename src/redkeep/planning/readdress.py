@@ -122,7 +122,7 @@ def primary_by_roles(desired: Desired, observed: Observed) -> DesiredNode | None
 
     def rank(node: DesiredNode) -> tuple[bool, int, int, bool]:
         view = observed.views.get(node.name)
-        return (view.keys > 0, view.offset, view.keys, node in named) if view else (True, 0, 0, node in named)
+        return (*view.newness, node in named) if view else (True, 0, 0, node in named)
 
     return max((node for node in desired.all_servers if node.name in saved), key=rank, default=None)
 

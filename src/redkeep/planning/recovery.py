@@ -164,13 +164,13 @@ def _formerly_at(desired: Desired, observed: Observed, address: Address | None) 
 
 
 def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
-    """Returns the replica in the node's shard with the newest data. After a restart, offsets can be 0: keys decide."""
+    """Returns the replica in the node's shard with the newest data."""
     copies = [
         (n, view)
         for n in _shard(desired, node)
         if (view := observed.views.get(n.name)) and view.role == "replica" and has_copy(view)
     ]
-    return max(copies, key=lambda c: (c[1].keys > 0, c[1].offset, c[1].keys))[0] if copies else None
+    return max(copies, key=lambda c: c[1].newness)[0] if copies else None
 
 
 def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:

@@ -181,8 +181,7 @@ def _steps(
         why = tr("{node} is lost with its host, and this node is needed to replace it", node=lost.name)
     yield from (node.step("survivors", "start-survivor", why) for node in (*silent, *stopped_sentinels))
     if replicas:
-        views = observed.views
-        best = max(replicas, key=lambda n: (views[n.name].keys > 0, views[n.name].offset, views[n.name].keys))
+        best = max(replicas, key=lambda n: observed.views[n.name].newness)
         yield promotion_step(observed, best, lost)
 
 

@@ -63,7 +63,7 @@ def primary_of_shard(desired: Desired, observed: Observed, shard: int) -> Desire
 def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the server to promote if all servers that answer are replicas and no automatic failover is expected.
 
-    Normally this is the replica with the highest offset. The result is ``None`` if a primary might still exist: a
+    Normally this is the replica with the newest data. The result is ``None`` if a primary might still exist: a
     replica's primary is unreachable but not declared lost (--lost), or is outside the deployment and might still run.
 
     Exception: if a switchover was interrupted and its candidate is unreachable, the result is the old primary.
@@ -81,7 +81,7 @@ def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | No
         if not source and not view.link_up and not desired.sentinels and all_answer:
             continue  # a dead address that cannot be our primary, since all our servers answer
         return node if source and _was_in_switchover(desired, observed, node, view) else None
-    return max(views, key=lambda pair: pair[1].offset)[0] if views else None
+    return max(views, key=lambda pair: pair[1].newness)[0] if views else None
 
 
 def _was_in_switchover(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:

@@ -174,9 +174,6 @@ def test_copies_are_ranked_by_keys_and_offset(text, expected, monkeypatch):
     )
 
 
-@pytest.mark.xfail(
-    strict=True, reason="replica_to_promote compares only offsets, which are 0 after a restart"
-)
 def test_apply_promotes_the_restarted_replica_that_has_keys(monkeypatch):
     world = World(monkeypatch, f"standalone lost {EMPTY},offset=0 restarted,offset=0", [leaves(0)])
     assert planned(world, replication_steps) == "promote 2"
