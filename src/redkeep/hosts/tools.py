@@ -11,7 +11,7 @@ from redkeep.model.finding import Finding, Severity, listed
 from redkeep.model.values import Value
 
 _COREUTILS = (
-    "base64", "basename", "cat", "chmod", "chown", "comm", "cp", "cut", "date", "dd", "df", "dirname", "du", "env", "fold",
+    "base64", "basename", "cat", "chmod", "chown", "cp", "cut", "date", "dd", "df", "dirname", "du", "env", "fold",
     "head", "id", "ln", "ls", "mkdir", "mkfifo", "mktemp", "mv", "nproc", "od", "paste", "readlink", "rm", "rmdir", "seq",
     "sha256sum", "sleep", "sort", "stat", "sync", "tail", "tee", "timeout", "touch", "tr", "truncate", "uname", "uniq", "wc",
 )  # fmt: skip
@@ -25,7 +25,7 @@ NEEDED = {
     tr("creating the servers' user"): ("useradd",),
     tr("the kernel's settings"): ("sysctl",),
     tr("Redkeep's firewall"): ("nft",),
-    "backups": ("cmp", "xargs"),
+    "backups": ("awk", "cmp", "xargs"),
     tr("backups with TLS"): ("openssl",),
     "alerts.heartbeat": ("curl",),
     tr("the append-only file"): ("awk",),

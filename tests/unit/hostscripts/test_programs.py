@@ -14,6 +14,7 @@ NOT_NEEDED = {
     "they run only if the host has that package manager": "apt-cache apt-get deb-systemd-helper dnf dpkg dpkg-query rpm",
     "they run only if the host uses them": "chcon firewall-cmd iptables restorecon semanage ufw",
     "the script works without them": "dmesg getconf hostname ionice ip ldd renice strip systemd-tmpfiles userdel",
+    "they run only where the host has a tunnel": "networkctl",
     "drill, bench and rescue look for them": "findmnt iperf3 sockperf unshare",
     "every login needs it": "sh",
     "they are words of a text that looks like a command": "answered d end repeat",
@@ -40,14 +41,14 @@ def test_every_program_of_a_script_is_in_the_list():
         for file, text in texts.items()
         for word in _COMMAND.findall(_NOT_CODE.sub("''", text))
     }
-    assert {"comm", "flock", "gzip", "sysctl", "xargs"} <= used.keys()
+    assert {"cut", "flock", "gzip", "sysctl", "xargs"} <= used.keys()
     assert {word: file for word, file in used.items() if word not in known} == {}
 
 
 @pytest.mark.parametrize(
     ("pattern", "owner"),
     [
-        (r"date (?!.*-d ).*\+\S*%[sY]|T' -1|EPOCHREALTIME|-mmin|-mtime", "lib/clock.sh"),
+        (r"date (?!.*-[df] ).*\+\S*%[sY]|T' -1|EPOCHREALTIME|-mmin|-mtime", "lib/clock.sh"),
         (r"appendonlydir|appendonly\.aof|\.incr\b|\.manifest| seq \S+ type ", "aof/layout.sh"),
     ],
 )

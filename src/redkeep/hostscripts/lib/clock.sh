@@ -4,7 +4,7 @@
 # now [exact]: prints the Unix time in seconds, or "exact" with six decimals. Bash before 5.0, and sh, start date.
 now() {
     # shellcheck disable=SC3028 # it is empty in other shells
-    set -- "${1-}" "${REDKEEP_TEST_NOW:+$REDKEEP_TEST_NOW.000000}" "${EPOCHREALTIME-}"
+    set -- "${1-}" "${REDKEEP_TEST_NOW:+$REDKEEP_TEST_NOW.000000}" "${EPOCHREALTIME:-}"
     set -- "$1" "${2:-${3:-$(date +%s.%6N)}}"
     echo "${2%[.,]*}${1:+.${2##*[.,]}}"
 }
