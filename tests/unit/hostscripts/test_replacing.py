@@ -86,6 +86,39 @@ def test_a_takeover_uses_only_the_snapshot_of_the_stop(settings, done, data, tmp
     assert contents(tmp_path / "data") == data
 
 
+#: The script ends after LOOKS looks at the new server, which has loaded its file after the first.
+_NEW_SERVER = r"""
+own_server_listens() { $LISTENS; }
+raw_query() { REPLY=$'#\nloading:'$LOADING; }
+id() { :; }
+sleep() { eval "$AT_SLEEP"; LOADING=0; if ((++looks == LOOKS)); then exit; fi; }
+looks=0
+discard_snapshot 2>/dev/null || true
+"""
+
+
+@table(("settings", "stays"), [
+    ("it is loaded", {"LOADING": 0}, False),
+    ("it still loads", {}, True),
+    ("another process has the port", {"LOADING": 0, "LISTENS": "false"}, True),
+    ("loaded later", {"LOOKS": 2}, False),
+    ("a later snapshot", {"LOOKS": 2, "AT_SLEEP": "touch data/dump.rdb"}, True),
+])  # fmt: skip
+def test_the_copy_for_a_cache_is_deleted_only_once_it_is_loaded(settings, stays, tmp_path):
+    write(tmp_path, {"data/dump.rdb": "keys", "conf/gate.env": ""})
+    usual = {
+        "FOLDER": tmp_path,
+        "SERVER_USER": "",
+        "PORT": 1,
+        "LISTENS": "true",
+        "LOADING": 1,
+        "LOOKS": 1,
+        "AT_SLEEP": "",
+    }
+    bash(tmp_path, script("takeover/replace").rpartition("\ncd /\n")[0] + _NEW_SERVER, **usual | settings)
+    assert (tmp_path / "data/dump.rdb").exists() == stays
+
+
 #: Two servers. FAULT runs before each command, and can answer in its place. Each look at the clock takes 300 ms.
 _SERVERS = r"""
 declare -A ROLES=([FROM]=master [TO]=slave) OFFSETS=([FROM]=9 [TO]=9)

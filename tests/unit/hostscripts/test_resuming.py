@@ -3,6 +3,7 @@
 from tests.bash import call, info
 from tests.unit.hostscripts.gateworld import table
 from tests.unit.hostscripts.keepworld import write
+from tests.unit.hostscripts.rows import check
 
 _SERVER = """
 set_own() { echo "$2"; [ "$2" != "$REFUSES" ]; }
@@ -85,3 +86,15 @@ def test_the_snapshot_is_deleted_only_after_a_whole_rewrite(fields, settings, ex
     )
     assert (status, output.strip()) == expected
     assert [name for name in BOTH.split() if (tmp_path / name).exists()] == left.split()
+
+
+def test_only_a_hidden_primary_is_killed_if_its_file_cannot_be_written(tmp_path):
+    code = """advance_resume() { if $FAILS; then return 1; fi; say $1; rm gate.resumes; }
+        kill_hidden_server() { say kill; }; finish_resume 5 60"""
+    hidden, opened = {"127.254.0.1,6379-INFO": info(**WRITTEN)}, {"127.0.0.1,6379-INFO": info(**WRITTEN)}
+    check(tmp_path, "keep", code, {"gate.resumes": "primary", "FAILS": "true"}, [
+        ("it succeeds", hidden | {"FAILS": "false"}, "127.254.0.1"),
+        ("it fails", hidden, "kill"),
+        ("it has accepted writes", opened, ""),
+        ("a replica", hidden | opened | {"gate.resumes": "replica"}, ""),
+    ])  # fmt: skip
