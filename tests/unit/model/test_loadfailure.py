@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
+import pytest
+
+from redkeep.model.damagedcommand import judged_failure
 from redkeep.model.loadfailure import LoadFailure, load_failure
+from redkeep.model.modules import WRITES
 
 BAD_FORMAT = "Bad file format reading the append only file appendonly.aof.1.incr.aof"
 
@@ -27,3 +33,25 @@ def test_file_of_a_newer_server_is_not_damaged() -> None:
     assert load_failure(start(newer, "Error reading the RDB base file x")) == LoadFailure(
         newer, damaged=False
     )
+
+
+@pytest.mark.parametrize(("name", "damaged", "lacks_module"), [
+    ("JSON.SET", False, True),  # the module was not loaded
+    ("JSON.SEX", True, False),
+    ("JSON?SET", True, False),
+    ("JS?N.SET", True, False),
+    ("BSON.SET", False, True),  # perhaps another module
+    ("JSON.SXX", False, True),
+    ("JSON.GEX", False, True),  # a command that only reads is in no file
+    ("SEX", True, False),
+])  # fmt: skip
+def test_only_one_wrong_byte_in_a_modules_command_is_damage(name, damaged, lacks_module) -> None:
+    module = SimpleNamespace(commands={"json.set": WRITES, "json.get": ""})
+    failure = judged_failure(start(f"Unknown command '{name}' reading the append only file x"), [module])
+    assert (failure.damaged, failure.lacks_module) == (damaged, lacks_module)
+
+
+def test_only_the_last_failed_start_counts() -> None:
+    denied = "Fatal error loading the DB: Permission denied"
+    assert load_failure(start(BAD_FORMAT) + start(denied)) == LoadFailure(denied, damaged=False)
+    assert load_failure(start(BAD_FORMAT) + start() + start()) is None
