@@ -88,6 +88,8 @@ class World:
         self.effects, self.replies, self.monkeypatch = [], {}, monkeypatch
         #: the servers with a role that a restart would undo
         self.unsaved = set()
+        #: patterns of further effects that a table leaves out
+        self.ignored = ()
         self.layout = Stub(user="", name="app", base="/base", keep="keep", taken_down="taken-down")
         host = Stub(run=self._run, write=self._write, read=AsyncMock(return_value=b""))
         self.fleet = Stub(
@@ -158,7 +160,7 @@ class World:
         self.replies[pattern] = answer
 
     def record(self, effect, default=None):
-        if not any(fnmatchcase(effect, pattern) for pattern in _READS):
+        if not any(fnmatchcase(effect, pattern) for pattern in (*_READS, *self.ignored)):
             self.effects.append(effect)
         answer = next(
             (a for pattern, a in self.replies.items() if fnmatchcase(effect, f"{pattern}*")), default

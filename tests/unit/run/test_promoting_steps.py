@@ -73,6 +73,7 @@ FORCE, TAKEOVER, RUNS = "1 CLUSTER FAILOVER FORCE", "1 CLUSTER FAILOVER TAKEOVER
     ("the others follow", "standalone off replica replica", [], f"{FENCED}; 2 REPLICAOF @1"),
     ("the primary is only hidden", "standalone off linked replica", [], RUNS),
     ("the primary has returned", "standalone off replica replica", [promoted(2)], "RefusedError"),
+    ("silent, and no Sentinel suspects it", "standalone off linked replica", [silent(3)], RUNS),
     ("an election", "cluster down replica", [], FORCE),
     ("elected meanwhile", "cluster down replica", [promoted(1)], ""),
     ("silent, but not suspected", "cluster down linked", [silent(3), flags_its_primary()], RUNS),
