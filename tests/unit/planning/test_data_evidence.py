@@ -254,6 +254,8 @@ def test_what_restarted_servers_wait_for(text, changes, expected, monkeypatch):
 @table(ROW, [
     ("two primaries", "standalone primary primary linked", [], "refused"),
     ("no primary", "standalone replica,follows=1 replica,offset=11 replica,keys=9", [], "resume-writes 1"),
+    ("all have restarted", "standalone restarted,keys=0,offset=0,follows=1 restarted,offset=0 restarted,offset=0", [],
+     "resume-writes 1"),
 ])  # fmt: skip
 def test_a_conversion_needs_one_primary(text, changes, expected, monkeypatch):
     world = World(monkeypatch, text, changes)

@@ -42,9 +42,7 @@ def newest_copy(replicas: Iterable[Node]) -> Node | None:
         for node in replicas
         if (view := node.live_view) and (view.keys or view.info.get("master_link_down_since_seconds") != "-1")
     ]
-    return (
-        max(copies, key=lambda pair: (pair[1].keys > 0, pair[1].offset, pair[1].keys))[0] if copies else None
-    )
+    return max(copies, key=lambda pair: pair[1].newness)[0] if copies else None
 
 
 def replicaof_risk(node: Node, primary: Node) -> str:

@@ -156,7 +156,12 @@ def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> F
     )
     if choices:
         new = max(
-            choices, key=lambda n: (n.live_view.offset if n.live_view else 0, n.name in monitored, n in loop)
+            choices,
+            key=lambda n: (
+                n.live_view.newness[:2] if n.live_view else (False, 0),
+                n.name in monitored,
+                n in loop,
+            ),
         )
         others = [n for n in replicas if checkup.primary_of(n) is not new]
         fix = (

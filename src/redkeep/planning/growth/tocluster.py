@@ -91,7 +91,7 @@ def _role_steps(desired: Desired, observed: Observed, old: Sequence[DesiredNode]
         def rank(node: DesiredNode) -> tuple[int, ...]:
             view = views[node.name]
             is_origin = bool(view.cluster and view.cluster.my_id == node_id(desired, node, "origin"))
-            return view.role == "replica", view.offset, is_origin, node in plain
+            return view.role == "replica", view.keys > 0, view.offset, is_origin, node in plain
 
         best = max(old, key=rank)
         yield best.step(
