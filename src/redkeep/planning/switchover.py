@@ -17,6 +17,7 @@ from redkeep.model.plan import Step
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import Address, NodeView, Observed
 from redkeep.model.values import Value
+from redkeep.planning.awaiting import current_wait
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
 
@@ -401,7 +402,7 @@ def primary_hints(
                     apply=Run("apply", *options),
                 )
             return (hint,)
-    if replica_to_promote(desired, observed):
+    if replica_to_promote(desired, observed) and not current_wait(desired, observed):
         return (
             tr(
                 "no server accepts writes: the primary stopped, or a change of the primary was interrupted. "

@@ -81,7 +81,7 @@ HELD = own("127.0.0.1,2")
             "",
             f"0 {PROMOTE}",
         ),
-        ("a replica outlived it", HELD | sentinels(US, US), f"clean {TWO}", f"255 {PROMOTE}"),
+        ("a replica outlived it", HELD | sentinels(US, US), f"clean {TWO}", f"240 {PROMOTE}"),
         (
             "that replica is back",
             HELD | sentinels(US, US) | peers(two=BARRED),
@@ -93,7 +93,7 @@ HELD = own("127.0.0.1,2")
     ],
 )
 def test_a_held_primary_is_released(replies, stop, first, tmp_path):
-    files, times = {"gate.stop": (stop, 5)}, "2 3 59 60 254 255 "
+    files, times = {"gate.stop": (stop, 5)}, "2 3 59 60 239 240 "
     result = run(tmp_path, "release_hold", files, replies, later=PROMOTED, mode="sentinel", TIMES=times)
     assert result.sent[:1] == ([first] if first else [])
 
@@ -126,26 +126,26 @@ SYNCING = own(master_sync_in_progress=1) | sentinels(ITS_DOWN, ITS_DOWN)
     [
         ("it has synced", LINKED | sentinels(THEM), {}, 0),
         ("it had synced", own(master_link_down_since_seconds=0) | sentinels(ITS_DOWN), {}, 0),
-        ("Redis 6.0 was never linked", WAITING | own(master_link_down_since_seconds=NOW), {}, 287),
+        ("Redis 6.0 was never linked", WAITING | own(master_link_down_since_seconds=NOW), {}, 272),
         ("it was promoted", own(role="master"), {}, 0),
         (
             "the Sentinels still see its primary as down",
             LINKED | sentinels(ITS_DOWN),
-            {"from-284": sentinels(THEM)},
-            284,
+            {"from-269": sentinels(THEM)},
+            269,
         ),
         ("they are about to", LINKED | sentinels(LONG_A_REPLICA), {"from-2": sentinels(US)}, 2),
-        ("the primary stays away", WAITING, {}, 287),
+        ("the primary stays away", WAITING, {}, 272),
         ("no election is possible", own() | sentinels(ITS_DOWN), {}, None),
-        ("a majority comes late", own() | sentinels(ITS_DOWN), {"from-285": WAITING}, 600),
+        ("a majority comes late", own() | sentinels(ITS_DOWN), {"from-270": WAITING}, 600),
         ("the primary runs", WAITING | peers(PRIMARY), {}, None),
         ("the primary loads", WAITING | peers(server("master", loading=1)), {}, None),
-        ("the primary returns, and waits", WAITING, {"from-284": peers(BARRED)}, 600),
+        ("the primary returns, and waits", WAITING, {"from-269": peers(BARRED)}, 600),
         (
             "it fails at each start",
             WAITING | peers(server(loading=1)),
-            {"from-284": peers(server(loading=1, run_id="x"))},
-            569,
+            {"from-269": peers(server(loading=1, run_id="x"))},
+            539,
         ),
         ("a long full sync", SYNCING, {}, None),
         ("another server has ended the wait", WAITING | {f"{OWN}-SCRIPT-EXISTS": "1"}, {}, 2),
@@ -153,7 +153,7 @@ SYNCING = own(master_sync_in_progress=1) | sentinels(ITS_DOWN, ITS_DOWN)
     ],
 )
 def test_a_restarted_replica_may_be_elected(replies, later, second, tmp_path):
-    times = "2 284 285 287 569 600 "
+    times = "2 269 270 272 539 600 "
     sent = run(tmp_path, "watch_bar", {}, replies, later=later, mode="sentinel", TIMES=times).sent
     assert [line for line in sent if "CONFIG SET" in line] == (
         []
@@ -163,8 +163,8 @@ def test_a_restarted_replica_may_be_elected(replies, later, second, tmp_path):
 
 
 def test_all_replicas_end_their_wait_together(tmp_path):
-    sent = run(tmp_path, "watch_bar", {}, WAITING | peers(two=BARRED), mode="sentinel", TIMES="285 287 ").sent
-    assert sent[:2] == [f"285 {TWO} SCRIPT LOAD -- redkeep: r may be elected", f"287 {LIFT}"]
+    sent = run(tmp_path, "watch_bar", {}, WAITING | peers(two=BARRED), mode="sentinel", TIMES="270 272 ").sent
+    assert sent[:2] == [f"270 {TWO} SCRIPT LOAD -- redkeep: r may be elected", f"272 {LIFT}"]
 
 
 NAMED, MOST = own() | ALL_US, own() | sentinels(US, US)
@@ -176,7 +176,7 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
     [
         ("no Sentinel knows a successor", NAMED, "clean", {}, f"2 {PROMOTE}"),
         ("behind the fence", NAMED | own("127.0.0.1,1"), "clean", {}, f"2 {PROMOTE}"),
-        ("an absent one might", MOST | peers(BARRED), "clean", {}, f"255 {PROMOTE}"),
+        ("an absent one might", MOST | peers(BARRED), "clean", {}, f"240 {PROMOTE}"),
         ("but all servers are replicas", MOST | peers(BARRED, BARRED), "clean", {}, f"2 {PROMOTE}"),
         ("no majority", own() | sentinels(US) | peers(BARRED, BARRED), "clean", {}, None),
         ("another is named", own() | sentinels(US, US, THEM), "clean", {}, None),
@@ -185,7 +185,7 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
         ("a primary runs", NAMED | peers(two=PRIMARY), "clean", {}, None),
         ("it loads", NAMED | own(loading=1), "clean", {}, None),
         ("it is the target of a migration", NAMED | own("10.0.0.2,6380"), "clean", {}, None),
-        ("crashed", NAMED | peers(BARRED), "", {}, f"255 {PROMOTE}"),
+        ("crashed", NAMED | peers(BARRED), "", {}, f"240 {PROMOTE}"),
         ("crashed, and all are back", NAMED | peers(BARRED, FURTHER), "", {}, f"2 {PROMOTE}"),
         (
             "with an older snapshot",
@@ -207,7 +207,7 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
 def test_the_last_primary_takes_its_role_back(replies, stop, settings, first, tmp_path):
     files = aof_disk(STALE=NOW - 100) | {"gate.stop": (stop, 5)}
     result = run(
-        tmp_path, "watch_bar", files, replies, later=PROMOTED, mode="sentinel", TIMES="2 254 255 ", **settings
+        tmp_path, "watch_bar", files, replies, later=PROMOTED, mode="sentinel", TIMES="2 239 240 ", **settings
     )
     assert result.sent[:1] == ([first] if first else [])
     reports_no_loss = f"STALE {NOW - 100}" not in (result.data / "kept/current/state").read_text()
@@ -218,8 +218,8 @@ def test_the_last_primary_takes_its_role_back(replies, stop, settings, first, tm
     ("reply", "before", "is_lifted"),
     [
         ("it has synced", server(slave_priority=0, master_link_status="up"), "", True),
-        ("it waits", server(slave_priority=0, uptime_in_seconds=284), "", False),
-        ("it has waited", server(slave_priority=0, uptime_in_seconds=285), "", True),
+        ("it waits", server(slave_priority=0, uptime_in_seconds=269), "", False),
+        ("it has waited", server(slave_priority=0, uptime_in_seconds=270), "", True),
         (
             "the gate still watches",
             server(slave_priority=0, uptime_in_seconds=999),
@@ -232,6 +232,13 @@ def test_the_timer_ends_a_bar_that_nothing_watches(reply, before, is_lifted, tmp
     (tmp_path / "start.conf").touch()
     code = f'lift_bar() {{ echo lifted; }}; {before} lift_forgotten_bar "$1"'
     assert call("keep", code, reply, folder=tmp_path, MODE="sentinel")[1] == "lifted\n" * is_lifted
+
+
+def test_a_replica_that_is_promoted_while_it_waits_stays_the_primary(tmp_path):
+    """The Sentinel that promotes it names the old primary for some seconds, with the new epoch."""
+    code = "lift_bar() { : >node.conf; }; after_start_with_sentinels"
+    replies = own(role="master") | sentinels(THEM, sentinel(config_epoch=2))
+    assert run(tmp_path, code, following(ONE), replies, mode="sentinel", TIMES="1 ").sent == []
 
 
 def down_for(ms, flags="master,s_down,o_down,disconnected"):
@@ -253,7 +260,7 @@ DUE = own() | QUORUM | sentinels(down_for(3001), down_for(3001))
         ("no quorum", DUE | {f"{SENTINELS[0]}-SENTINEL-CKQUORUM": "-NOQUORUM"}, False),
         ("the primary answers", DUE | peers(PRIMARY), False),
         ("an empty replica", DUE | own(keys=False), False),
-        ("they watch another server", DUE | own(TWO), False),
+        ("it follows an earlier primary", DUE | own(TWO) | peers(two=BARRED), True),
     ],
 )
 def test_a_replica_hurries_the_sentinels(replies, asks, tmp_path):

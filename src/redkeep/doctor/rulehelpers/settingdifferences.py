@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
 from redkeep.model.checkup import Node
+from redkeep.model.topology import BAR
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
@@ -60,6 +61,8 @@ def setting_differences(node: Node) -> Iterator[SettingDifference]:
     for name in sorted(in_file.keys() | wanted.keys()):
         running = view.config.get(name)
         if running is None or (name in skipped and name not in wanted):
+            continue
+        if name in BAR and view.is_barred_since_start:
             continue
         if name == "dir" and name in wanted and running.split("/")[-3:] == wanted[name].split("/")[-3:]:
             continue  # NAME/PORT/data; with data_dir, that is a link, and the server reports its target

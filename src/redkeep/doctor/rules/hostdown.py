@@ -290,11 +290,11 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
         )
         commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
         return why, fix(advice, *commands, demote_advice(newest))
-    if why := _why_too_few_votes(checkup, [entry]):
-        primary = checkup.at(addresses[0])
-        if primary and (remedy := checkup.promotions.get(primary.name)):
-            start = how_to_start(checkup, addresses)
-            return why, (tr("{start}. Or, if that takes too long:", start=start), *remedy_fix(remedy))
+    why, primary = _why_too_few_votes(checkup, [entry]), checkup.at(addresses[0])
+    if primary and (remedy := checkup.promotions.get(primary.name)):
+        start = tr("{start}. Or, if that takes too long:", start=how_to_start(checkup, addresses))
+        return why or remedy.problem + ".", (start, *remedy_fix(remedy))
+    if why:
         if checkup.spec:
             return why, fix(*sentinels_by_apply())
         advice = tr(

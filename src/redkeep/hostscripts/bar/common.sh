@@ -7,7 +7,7 @@
 #include lib/admin.sh
 BAR_MARK=cluster-replica-no-failover
 # With the election that follows, the wait stays below five minutes.
-BAR_SECONDS=285
+BAR_SECONDS=270
 
 has_bar_mark() { [[ $'\n'$(ask_own 127.0.0.1 CONFIG GET $BAR_MARK) == *$'\n'yes* ]]; }
 

@@ -101,10 +101,16 @@ step_of_last_primary() {
     fi
 }
 
-# resume_role: no election can succeed meanwhile, because no replica is a candidate.
+# resume_role: no election can succeed meanwhile, because no replica is a candidate. Needs read_sentinels.
 resume_role() {
-    if grep -qs ^clean gate.stop; then # no write is missing, so keep must not report a loss
-        (lock_kept && load_state && K_STALE='' && save_state)
+    # No write is missing. So keep must report no loss, and vouches for this history to replicas that copy all keys.
+    if grep -qs ^clean gate.stop; then
+        (
+            lock_kept && load_state || exit
+            K_STALE=''
+            if all_sentinels_answer; then K_ROLE=master; fi
+            save_state
+        )
     fi
     log "no successor was announced before the hosts stopped: this node is the primary again"
     set_primary "127.0.0.1,$PORT" NO ONE

@@ -117,6 +117,19 @@ gate() {
     gate_replication
 }
 
+# after_start_with_sentinels: a replica that is promoted meanwhile must not watch the elections. For some seconds, the
+# Sentinel that promoted it still names the old primary.
+after_start_with_sentinels() {
+    if is_replica && [ "$FOLLOWED" = "$HOLD" ]; then release_hold; fi
+    if is_replica; then
+        watch_bar
+        offer_for_election
+    else
+        watch_bar
+        watch_elections
+    fi
+}
+
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 OPTION=
 [[ ${1-} != --* ]] || { OPTION=$1 && shift; }
@@ -140,11 +153,7 @@ BOOT=$(</proc/sys/kernel/random/boot_id)
 
 case $OPTION in
     --after)
-        if [ "$MODE" = sentinel ]; then
-            ! is_replica || [ "$FOLLOWED" != "$HOLD" ] || release_hold
-            watch_bar
-            if is_replica; then offer_for_election; else watch_elections; fi
-        fi
+        if [ "$MODE" = sentinel ]; then after_start_with_sentinels; fi
         [ ! -e gate.returns ] || take_back
         [ ! -e gate.fences ] || fence_others
         ;;

@@ -38,10 +38,10 @@ offer_for_election() {
         field_is loading 0 "$info" || continue
         : "${loaded_at:=$SECONDS}"
         field_is master_link_status down "$info" && has_keys "$info" || return
-        FOLLOWED=$(field master_host "$info"),$(field master_port "$info")
-        ! read_field role "$(query "$FOLLOWED" INFO replication)" || return 0
         read_sentinels
-        [[ $FLAGS != *failover_in_progress* ]] || continue
+        if [[ $ANSWERING == 0 || $FLAGS == *failover_in_progress* ]]; then continue; fi
+        FOLLOWED=${ELECTED_HOST,,},$ELECTED_PORT # our own file can name an earlier primary
+        if read_field role "$(query "$FOLLOWED" INFO replication)"; then return 0; fi
         down=${FLAGS//o_down/#} down=${down//[^#]/}
         [ $((${#down} * 2)) -le ${#TARGETS[@]} ] || ! ask_for_failover between_attempts || return 0
     done
