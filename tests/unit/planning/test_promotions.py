@@ -14,7 +14,7 @@ from tests.unit.planning.simulate import apply_all, bare, desired_of, observe, s
 from tests.unit.planning.test_replication import setup_of
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.model.topology import ReplicaLine, SentinelPeer, Unreachable
+from redkeep.model.topology import Address, ReplicaLine, SentinelPeer, Unreachable
 from redkeep.planning.differing import differing_replicas
 from redkeep.planning.readdress import primary_by_roles
 from redkeep.planning.recovery import best_replica, failed_primary, intact_copy, promotions
@@ -184,6 +184,22 @@ def test_a_primary_that_still_feeds_its_replica_is_not_replaced(link, silent, is
 def test_apply_promotes_only_if_no_primary_can_exist(mode, words, chosen):
     desired, observed, servers = situation(mode, words)
     assert number(servers, replica_to_promote(desired, observed)) == chosen
+
+
+@pytest.mark.parametrize(
+    ("mode", "words", "is_promoted"),
+    [
+        ("standalone", "replica replica replica", True),
+        ("standalone", "linked replica replica", False),
+        ("standalone", "replica replica down", False),
+        ("sentinel", "replica replica replica", False),
+    ],
+)
+def test_a_primary_outside_the_deployment_might_still_run(mode, words, is_promoted):
+    desired, observed, servers = situation(mode, words)
+    view = replace(observed.views[servers[0].name], primary=Address("192.0.2.9", 6379))
+    observed = replace(observed, nodes={**observed.nodes, servers[0].name: view})
+    assert bool(replica_to_promote(desired, observed)) == is_promoted
 
 
 @pytest.mark.parametrize(
