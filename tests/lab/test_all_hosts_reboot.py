@@ -131,6 +131,26 @@ def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
         until(lambda: writer.count() > count, seconds=400 if ended_by == "time" else 60)
 
 
+def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_path):
+    """The promoted replica follows the primary from before the last switchover."""
+    site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")
+    (first,) = (node["host"] for node in site.primaries())
+    site.lab.shut_down(first)
+    (last,) = (node["host"] for node in site.primaries())
+    (other,) = set(HOSTS) - {first, last}
+    shut_down_all(site.lab, {other: 0, last: 1})
+    status = wait_for_the_wait(site, last)
+    assert "promotes the replica" not in " ".join(status["suggestions"])
+    report = " ".join(site.run("check").text.split())
+    assert ("stay out of elections" in report, "config-drift" in report) == (True, False), report
+    began = time.monotonic()
+    site.run(*status["next_argv"][1:], "--yes").ok()
+    print(f"promote took {time.monotonic() - began:.0f} s")
+    site.lab.power_on(last)
+    site.wait_ok()
+    assert [node["name"] for node in site.primaries()] == [status["next_argv"][2]]
+
+
 @pytest.mark.parametrize(
     ("mode", "engine", "place"),
     [
