@@ -134,6 +134,7 @@ def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
 def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_path):
     """The promoted replica follows the primary from before the last switchover."""
     site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")
+    site.run("cli", "SET", "order", "paid").ok()
     (first,) = (node["host"] for node in site.primaries())
     site.lab.shut_down(first)
     (last,) = (node["host"] for node in site.primaries())
