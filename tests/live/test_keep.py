@@ -212,9 +212,11 @@ def test_former_primary_keeps_the_writes_that_it_accepted_alone(lab, installed):
     end = time.time()
     stop(old)
     for node in replicas:
-        node.start()
-    until(lambda: any(info(n.port)["role"] == "master" for n in replicas))
+        node.start_and_wait()
+    call(replicas[0].port, "CONFIG", "SET", "replica-priority", 100)  # the operator ends the wait
+    until(lambda: info(replicas[0].port)["role"] == "master")
     new = deployment.primary()
+    until(lambda: records(new))
     assert [r["reason"] for r in records(new)] == ["rollback"], (
         "the loss is named before the old primary is back"
     )
