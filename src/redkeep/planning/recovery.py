@@ -176,12 +176,13 @@ def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> Des
 def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:
     """Yields each primary that is down and that ``redkeep promote`` can replace."""
     if wait := wait_to_end(desired, observed):
-        if node := wait.primary if wait.has_returned else best_replica(desired, observed, wait.primary):
-            cost, form = cost_of_ending(observed, wait, node), tr("{cost}. To accept that, and {action}")
-            yield (
-                wait.primary,
-                Remedy(wait.text, Advice(tr("end the wait"), Run("promote", node.name), cost, form)),
-            )
+        best = wait.primary if wait.has_returned else best_replica(desired, observed, wait.primary)
+        node = best or desired.answering_servers(observed)[0][0]
+        command = Run("promote", node.name)
+        if not best:  # only the operator can judge whether to go on without any key
+            command = command.conditional
+        cost, form = cost_of_ending(observed, wait, node), tr("{cost}. To accept that, and {action}")
+        yield wait.primary, Remedy(wait.text, Advice(tr("end the wait"), command, cost, form))
         return
     for node in {n.shard: n for n in desired.servers}.values():
         if (replica := best_replica(desired, observed, node)) is None:

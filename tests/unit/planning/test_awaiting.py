@@ -7,6 +7,7 @@ import pytest
 from tests.unit.planning.simulate import apply_all, bare, desired_of, observe
 from tests.unit.planning.test_replication import setup_of
 
+from redkeep.model.health import Condition
 from redkeep.model.topology import BAR, SentinelPeer, Unreachable
 from redkeep.planning.awaiting import needlessly_barred
 from redkeep.planning.reconfigure import reconfigure_steps
@@ -63,6 +64,17 @@ def test_status_says_what_the_servers_wait_for(states, advised, says):
         [] if advised is None else [f"redkeep promote {desired.servers[advised].name}"]
     )
     assert all(says in remedy.problem for remedy in remedies)
+
+
+def test_the_wait_of_an_empty_replica_is_shown_but_its_promotion_is_no_next_step():
+    desired, observed = observed_with("down barred down")
+    name = desired.servers[1].name
+    empty = replace(observed.views[name], keys=0, info={"master_link_down_since_seconds": "-1"})
+    ((_, remedy),) = promotions(desired, replace(observed, nodes={**observed.nodes, name: empty}))
+    assert "has 0 keys" in remedy.advice.text
+    assert (
+        Condition("writes", "", "unknown", "promotion-needed", remedy.problem, (remedy.advice,)).run is None
+    )
 
 
 @pytest.mark.parametrize(("states", "steps"), [("down barred barred", 0), ("primary synced by-hand", 1)])
