@@ -42,6 +42,7 @@ class Host:
         settings = {
             "BASE": self.base,
             "TEMP": self.temp,
+            "PYTHON": "",  # `make PYTHON=...` puts this variable into the environment
             "RCLONE": Path(__file__).with_name("rclone.sh"),
             "FOLDER_STORE": self.store,
             "REDKEEP_TEST_NOW": now,
