@@ -194,6 +194,13 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
             RDB,
             f"2 {ONE} SCRIPT LOAD -- redkeep: r may be elected",
         ),
+        (
+            "a replica's snapshot cannot be compared",
+            NAMED | peers(BARRED, server(slave_priority=0, slave_repl_offset="")),
+            "",
+            RDB,
+            f"240 {PROMOTE}",
+        ),
         ("with an equal snapshot", NAMED | peers(BARRED, BARRED), "", RDB, f"2 {PROMOTE}"),
         (
             "without keys",

@@ -86,7 +86,10 @@ step_of_last_primary() {
         if ! field_is loading 0 "$info"; then all_answer=false; fi
         if ! has_keys "$info"; then continue; fi
         if ! has_keys "$1"; then is_ahead=true; fi
-        if [[ $PERSISTENCE != *aof* ]] && read_number slave_repl_offset "$info" && [ "$VALUE" -gt "${offset:-0}" ]; then
+        if [[ $PERSISTENCE == *aof* ]]; then continue; fi
+        if ! read_number slave_repl_offset "$info"; then
+            all_answer=false
+        elif [ "$VALUE" -gt "${offset:-0}" ]; then
             is_ahead=true
         fi
     done
