@@ -131,6 +131,31 @@ def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
         until(lambda: writer.count() > count, seconds=400 if ended_by == "time" else 60)
 
 
+@pytest.mark.parametrize("engine", ENGINES)
+def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path, engine):
+    site = deploy(fresh_lab, tmp_path, "cluster", engine)
+    lab, (absent, *others) = site.lab, HOSTS
+    with writing(site) as writer:
+        writer.wait_for_writes(20)
+    with lab.inside("cli"), Writer(site.client, [hash_tag(0)], interval=0.01) as writer:
+        for host in HOSTS:
+            lab.power_cut(host)
+        boot_all(lab, dict.fromkeys(others, 0))
+        booted, count = time.monotonic(), writer.count()
+        until(lambda: "might return with newer data" in " ".join(site.run("status").text.split()), seconds=90)
+        assert writer.count() == count
+        until(lambda: writer.count() > count, seconds=400)
+        print(f"writes {time.monotonic() - booted:.0f} s after the boot")
+    limits = [("cli", node["name"], "CONFIG", "GET", "*replica-validity-factor") for node in site.primaries()]
+    assert len(limits) == 3
+    until(lambda: all("10" in site.run(*asked).ok().text for asked in limits))
+    print(site.run("status").text)
+    lab.power_on(absent)
+    until(lambda: all(node["role"] in ("primary", "replica") for node in site.status()["nodes"]), seconds=120)
+    assert absent not in [node["host"] for node in site.primaries()]
+    print(site.run("status").text)
+
+
 def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_path):
     """The promoted replica follows the primary from before the last switchover."""
     site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")

@@ -388,7 +388,6 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
             paths,
             installed.server,
             title,
-            cluster=spec.mode == "cluster",
             gated=gated,
             system=inputs.system(placed.host),
         )

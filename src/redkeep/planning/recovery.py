@@ -204,8 +204,11 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             automatic = tr("and too few hosts are left for a vote on its successor")
         elif not view.cluster:
             automatic = tr("and without Sentinels no replica is promoted automatically")
-        elif was_never_linked(view):
-            automatic = tr("and the Cluster does not promote a replica that has restarted since")
+        elif was_never_linked(view) and "nofailover" not in view.cluster.me.flags:
+            automatic = tr(
+                "but might return with newer data, so the restarted replica stays out of elections for at most "
+                "five minutes"
+            )
         else:
             automatic = tr("and the Cluster has not promoted a replica yet")
         fact = tr(

@@ -20,10 +20,8 @@ SOURCE = Path(redkeep.__file__).parent
 
 def all_units(system: units.HostSystem) -> list[str]:
     nodes = [
-        units.node_unit(
-            LAYOUT, LAYOUT.node(6379, sentinel=s), "/usr/bin/redis-server", "x", cluster=c, system=system
-        )
-        for s, c in ((False, False), (False, True), (True, False))
+        units.node_unit(LAYOUT, LAYOUT.node(6379, sentinel=s), "/usr/bin/redis-server", "x", system=system)
+        for s in (False, True)
     ]
     return [
         *nodes,

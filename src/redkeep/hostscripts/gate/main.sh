@@ -4,14 +4,14 @@
 # make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
 # gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
-# gate --after N: runs in the background after a start, except in Cluster mode; see release_hold, watch_bar and take_back.
+# gate --after N: runs in the background after a start; see release_hold, watch_bar, watch_cluster_bar and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
 # A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
-# Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine. With
-# Sentinels, a replica then stays out of elections until it has synced (bar/common.sh).
+# Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine. A
+# replica then stays out of elections until it has synced, for five minutes at most (bar/).
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
@@ -62,6 +62,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/replication.sh
 #include gate/hold.sh
 #include bar/gate.sh
+#include bar/cluster.sh
 
 #include gate/retry.sh
 
@@ -153,6 +154,10 @@ BOOT=$(</proc/sys/kernel/random/boot_id)
 
 case $OPTION in
     --after)
+        if [ "$MODE" = cluster ]; then
+            watch_cluster_bar
+            exit 0
+        fi
         if [ "$MODE" = sentinel ]; then after_start_with_sentinels; fi
         [ ! -e gate.returns ] || take_back
         [ ! -e gate.fences ] || fence_others

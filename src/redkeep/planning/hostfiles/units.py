@@ -104,7 +104,6 @@ def node_unit(
     server: str,
     title: str,
     *,
-    cluster: bool = False,
     gated: bool = False,
     system: HostSystem = CURRENT_SYSTEM,
 ) -> str:
@@ -119,8 +118,7 @@ def node_unit(
     if not paths.sentinel:
         # An old systemd does not tell the script how the server ended, so the script asks about this unit.
         ask = "CRASHED_UNIT=%n " if system.is_old else ""
-        if not cluster:
-            later_hooks = f"ExecStartPost={as_root} sh -c '{layout.gate} --after {paths.folder} &'\n"
+        later_hooks = f"ExecStartPost={as_root} sh -c '{layout.gate} --after {paths.folder} &'\n"
         later_hooks += f"ExecStartPost={as_root} sh -c '{layout.keep} --started {paths.folder} &'\n"
         later_hooks += f"ExecStop=-{as_root} {layout.switchover} {paths.folder}\n"
         later_hooks += f"ExecStop=-{as_root} {layout.keep} --stopping {paths.folder}\n"
