@@ -25,10 +25,10 @@ ENGINES = {"redis": "{flavor: redis, source: package}", "valkey": "{flavor: valk
 MODES = {
     "sentinel": "mode: sentinel\nreplicas: 2",
     "pair": "mode: sentinel\nreplicas: 1",
-    "snapshots": "mode: sentinel\nreplicas: 2\npersistence: rdb",
     "cluster": "mode: cluster\nshards: 3\nreplicas: 1",
     "standalone": "mode: standalone\nreplicas: 2",
 }
+MODES |= {f"{name}+aof": f"{text}\npersistence: rdb+aof" for name, text in MODES.items()}
 
 
 def deploy(fresh_lab, folder, mode, engine, place="plain"):
@@ -133,27 +133,26 @@ def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path, engine):
-    site = deploy(fresh_lab, tmp_path, "cluster", engine)
+    site = deploy(fresh_lab, tmp_path, "cluster+aof", engine)
     lab, (absent, *others) = site.lab, HOSTS
     with writing(site) as writer:
-        writer.wait_for_writes(20)
+        writer.wait_for_writes(200)
     with lab.inside("cli"), Writer(site.client, [hash_tag(0)], interval=0.01) as writer:
         for host in HOSTS:
             lab.power_cut(host)
         boot_all(lab, dict.fromkeys(others, 0))
         booted, count = time.monotonic(), writer.count()
-        until(lambda: "might return with newer data" in " ".join(site.run("status").text.split()), seconds=90)
+        until(lambda: "might return with newer data" in site.run("status").text, seconds=30)
         assert writer.count() == count
         until(lambda: writer.count() > count, seconds=400)
         print(f"writes {time.monotonic() - booted:.0f} s after the boot")
     limits = [("cli", node["name"], "CONFIG", "GET", "*replica-validity-factor") for node in site.primaries()]
     assert len(limits) == 3
     until(lambda: all("10" in site.run(*asked).ok().text for asked in limits))
-    print(site.run("status").text)
     lab.power_on(absent)
-    until(lambda: all(node["role"] in ("primary", "replica") for node in site.status()["nodes"]), seconds=120)
+    site.wait_ok()
     assert absent not in [node["host"] for node in site.primaries()]
-    print(site.run("status").text)
+    until(lambda: f"{absent}:6379/" in site.run("kept", "list").text)
 
 
 def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_path):
@@ -181,12 +180,13 @@ def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_pat
     ("mode", "engine", "place"),
     [
         ("sentinel", "redis", "plain"),
-        ("sentinel", "valkey", "tunnel"),
+        ("sentinel+aof", "valkey", "tunnel"),
         ("pair", "valkey", "poor"),
-        ("snapshots", "redis", "plain"),
+        ("pair+aof", "redis", "plain"),
         ("cluster", "redis", "tunnel"),
-        ("cluster", "valkey", "poor"),
+        ("cluster+aof", "valkey", "poor"),
         ("standalone", "valkey", "plain"),
+        ("standalone+aof", "redis", "plain"),
     ],
 )
 def test_drawn_orders_and_delays(fresh_lab, tmp_path, mode, engine, place):
