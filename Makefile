@@ -91,6 +91,7 @@ LONG_OPTIONS = $(PART:%=--part=%) --hypothesis-profile=thorough
 test-all: install
 	@case '$(PART)' in '' | [1-9]/12 | 1[012]/12) ;; *) echo "PART must be one of 1/12 to 12/12" >&2; exit 1 ;; esac
 	@$(MAKE) --no-print-directory packages unit-newest UNIT_OPTIONS='$(LONG_OPTIONS)'
+	@$(BIN)/python -m tests.live.server_sources # beside six workers, compiling Redis 5 outlasts a test's time limit
 	$(TIER) --tier=long $(LONG_OPTIONS) -p tests.progress --continue=build/test-all
 
 # The wheel as users get it, with the newest libraries that pyproject.toml allows: the tests of SSH, and a deployment.
