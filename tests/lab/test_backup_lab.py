@@ -81,13 +81,15 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
             for key, value in KEYS.items():
                 client.set(key, value)
         site.run.environment = {k: v for k, v in site.run.environment.items() if k not in CREDENTIALS}
+        state_folder = f"/var/lib/redkeep/{NAME}/backup"
         for host in old:
             assert "redkeep-shop-backup.timer" in lab.exec(host, "systemctl list-timers").stdout
-            lab.exec(host, "systemctl start redkeep-shop-backup.service")
+            # The timer might have come before the keys. A damaged snapshot is taken again.
+            run = "systemctl start redkeep-shop-backup.service"
+            lab.exec(host, f"{run}; sed -i 's/^2/damaged &/' {state_folder}/done-*; {run}")
         (backup,) = site.run("backup", "list", "--json").ok().json["backups"]
         assert (backup["keys"], backup["verified"]) == (len(KEYS), True)
         assert not evidence(site, "backup-overdue")
-        state_folder = f"/var/lib/redkeep/{NAME}/backup"
         for host in old:
             lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # otherwise it would take a backup now
             lab.exec(host, f"echo 1000000000 >{state_folder}/proved; rm {state_folder}/done-*")
