@@ -142,7 +142,8 @@ def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path, engine):
             lab.power_cut(host)
         boot_all(lab, dict.fromkeys(others, 0))
         booted, count = time.monotonic(), writer.count()
-        until(lambda: "might return with newer data" in site.run("status").text, seconds=30)
+        until(lambda: f"End the wait for {absent}:6379" in site.run("status").text, seconds=30)
+        assert "at most five minutes" in site.run("check").text
         assert writer.count() == count
         until(lambda: writer.count() > count, seconds=400)
         print(f"writes {time.monotonic() - booted:.0f} s after the boot")

@@ -142,7 +142,7 @@ def no_files(copies: Sequence[KeptCopy]) -> str:
         return tr("The old files were deleted early, because the disk was getting full.")
     if any(copy.dismissed for copy in copies):
         return tr("The record was dismissed, and has no files.")
-    return tr("No kept file holds these writes; a backup might.")
+    return tr("No file of this record holds these writes; another record or a backup might.")
 
 
 def cause(copy: KeptCopy) -> str:

@@ -36,6 +36,12 @@ def was_never_linked(view: NodeView) -> bool:
     return view.info.get("master_link_down_since_seconds") == "-1"
 
 
+def waits_in_cluster(view: NodeView) -> bool:
+    """Whether this replica stays out of elections only until its gate ends the wait (``hostscripts/bar/cluster.sh``)."""
+    may_be_elected = view.cluster is not None and "nofailover" not in view.cluster.me.flags
+    return may_be_elected and was_never_linked(view) and view.keys > 0
+
+
 def has_copy(view: NodeView) -> bool:
     return (
         view.info.get("loading") != "1" and not view.syncing and (view.keys > 0 or not was_never_linked(view))
@@ -200,11 +206,13 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             facts.lock_holder
         ).kind == "restore":
             continue  # the restore has emptied the replica, and restarts the primary with its file
+        action = tr("end the outage")
         if lacks_majority(desired, observed):
             automatic = tr("and too few hosts are left for a vote on its successor")
         elif not view.cluster:
             automatic = tr("and without Sentinels no replica is promoted automatically")
-        elif was_never_linked(view) and "nofailover" not in view.cluster.me.flags:
+        elif waits_in_cluster(view):
+            action = tr("end the wait for {primary} (five minutes at most)", primary=primary.name)
             automatic = tr(
                 "but might return with newer data, so the restarted replica stays out of elections for at most "
                 "five minutes"
@@ -214,7 +222,6 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
         fact = tr(
             "the primary {primary} does not answer, {automatic}", primary=primary.name, automatic=automatic
         )
-        action = tr("end the outage")
         if rest := outage_after_promotion(desired, observed, replica):
             action = tr("promote the replica ({rest})", rest=rest)
         cost, form = (

@@ -348,6 +348,8 @@ def _primary_imbalance(desired: Desired, observed: Observed) -> str:
         return ""
     current = [n for n in desired.servers if is_primary(observed, n)]
     planned = [n for n in desired.servers if n.initial_role == "primary"]
+    if len(current) < len(planned):  # the outage comes first
+        return ""
     hosts = desired.spec.hosts
     for kind, group_of in (
         (tr("host"), {h.name: h.name for h in hosts}),

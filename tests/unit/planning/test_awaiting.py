@@ -5,6 +5,7 @@ from functools import cache
 
 import pytest
 from tests.unit.planning.simulate import apply_all, bare, desired_of, observe
+from tests.unit.planning.test_promotions import situation
 from tests.unit.planning.test_replication import setup_of
 
 from redkeep.model.health import Condition
@@ -93,3 +94,12 @@ def test_nothing_waits_for_a_host_that_was_given_up(is_lost, count):
 def test_a_switchover_takes_a_replica_that_has_synced(state, may):
     desired, observed = observed_with(f"primary {state} replica")
     assert (not setting_against_promotion(desired, observed.views[desired.servers[1].name])) == may
+
+
+@pytest.mark.parametrize(
+    ("replica", "action"), [("restarted", "end the wait for"), ("replica", "end the outage")]
+)
+def test_the_step_names_the_wait_in_a_cluster(replica, action):
+    desired, observed, _ = situation("cluster", f"off {replica}")
+    ((_, remedy),) = promotions(desired, observed)
+    assert remedy.advice.instruction.startswith(action)

@@ -46,6 +46,7 @@ from redkeep.model.privateranges import is_loopback
 from redkeep.model.sizes import duration
 from redkeep.model.topology import Address, Observed, SentinelEntry
 from redkeep.planning.quorum import votes
+from redkeep.planning.recovery import waits_in_cluster
 from redkeep.planning.writewarnings import write_warnings
 
 
@@ -462,6 +463,12 @@ def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> s
                 primary=cluster.name_of(owner),
             )
         if reason := why_ineligible(checkup, newest, newest):
+            if checkup.spec and newest.live_view and waits_in_cluster(newest.live_view):
+                return tr(
+                    "{newest} has restarted, and its primary might return with newer data. So it stays out of "
+                    "elections for at most five minutes, or until you promote it.",
+                    newest=newest,
+                )
             return tr(
                 "The Cluster does not promote its replica {newest}: {evidence}. Writes stay stopped until the "
                 "server is back or you promote it.",
