@@ -64,6 +64,8 @@ def write_before_the_demotion(world):
     ("a rival has the same priority", [listed(rival={"slave-priority": 1})], REFUSED),
     ("that rival is down", [listed(rival={"slave-priority": 1, "flags": "slave,s_down"})], SWITCHED),
     ("priority 0", [listed({"slave-priority": 0})], REFUSED),
+    ("old readings, a rival has restarted", [listed({"slave-priority": 100}, {"slave-priority": 0})], REFUSED),
+    ("old readings, a rival returns", [listed({"slave-priority": 100}, {"flags": "slave,disconnected"})], REFUSED),
     ("listed without a link", [listed({"master-link-status": "err"})], REFUSED),
     ("listed as disconnected", [listed({"flags": "slave,disconnected"})], REFUSED),
 ])  # fmt: skip

@@ -13,14 +13,33 @@ from redkeep.errors import WireError
 from redkeep.messages import tr
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
+from redkeep.run.waiting import wait_for
+from redkeep.wire import replies
+
+BEST_PRIORITY = "1"
+#: Seconds for the gate of a restarted replica to notice the sync. It looks several times a second.
+_GATE_SECONDS = 10
+
+
+def has_rivals(context: Context) -> bool:
+    return len(context.desired.all_servers) > 2
 
 
 @contextlib.asynccontextmanager
 async def prefer_replica(context: Context, new_primary: DesiredNode) -> AsyncIterator[None]:
     """Gives ``new_primary`` the best replica priority inside the ``with`` block, if there are several replicas."""
-    if len(context.desired.all_servers) < 3:  # a primary and at most one replica
+    if not has_rivals(context):
         yield
         return
+
+    async def is_unbarred() -> bool:
+        info = replies.info(await context.fleet.call(new_primary, "INFO", "replication"))
+        return info.get("slave_priority") != "0"
+
+    # The gate would overwrite our priority when it ends its bar (hostscripts/bar/common.sh).
+    await wait_for(
+        tr("{node} to be in sync", node=new_primary.name), is_unbarred, stalled_after=_GATE_SECONDS
+    )
     await set_priorities(context, new_primary)
     try:
         yield
@@ -36,7 +55,7 @@ async def set_priorities(context: Context, preferred: DesiredNode | None) -> Non
     name = "replica-priority"
 
     async def set_priority(node: DesiredNode) -> None:
-        wanted = "1" if node == preferred else node.settings.get(name, "100")
+        wanted = BEST_PRIORITY if node == preferred else node.settings.get(name, "100")
         for last_try in (False, True):  # retry: a role change by a Sentinel closes all client connections
             try:
                 await context.fleet.call(node, "CONFIG", "SET", name, wanted)
@@ -61,6 +80,6 @@ async def set_priorities(context: Context, preferred: DesiredNode | None) -> Non
     rivals = [
         node
         for node, view in context.desired.answering_servers(context.observed)
-        if node in context.desired.leaving and view.config.get(name) == "1"
+        if node in context.desired.leaving and view.config.get(name) == BEST_PRIORITY
     ]
     await asyncio.gather(*map(set_priority, (*context.desired.servers, *rivals)))

@@ -38,7 +38,7 @@ from redkeep.run.blockedreaders import closing_commands
 from redkeep.run.context import Context, reports_primary, role_of
 from redkeep.run.steps.abortedfailover import AbortedFailover, SwitchoverUndone
 from redkeep.run.steps.formeraddresses import forget_former_addresses
-from redkeep.run.steps.replicapriority import prefer_replica
+from redkeep.run.steps.replicapriority import BEST_PRIORITY, has_rivals, prefer_replica
 from redkeep.run.waiting import wait_for
 from redkeep.tasks import in_background, raise_first_error
 from redkeep.wire import replies
@@ -305,6 +305,8 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
         candidate = await _replica_entry(context, sentinel, new)
         if candidate is None or not _is_promotable(candidate):
             return False
+        if has_rivals(context) and candidate["slave-priority"] != BEST_PRIORITY:
+            return False  # an old reading; a rival that has just restarted can become promotable at any time
         rivals = [e for e in entries if e["name"] != candidate["name"] and _is_promotable(e)]
         return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
