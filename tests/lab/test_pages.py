@@ -130,7 +130,7 @@ def test_backup(site_of, tmp_path):
         page.examples = {
             "20261222-193624": backup["id"],
             "1a2b3c4d": backup["owner"],
-            **dict.fromkeys(("yesterday 14:03", "10 minutes ago", "14:02:59"), f"{moment:%T}"),
+            **dict.fromkeys(("yesterday 14:03", "10 minutes ago", "14:02:59"), f"{moment:%FT%T}"),
         }
         page.type("backup (list|rehearse).*")
         for line in [each for each in page.typed if re.fullmatch(r"restore( (--at|\d).*)?", each)]:
