@@ -8,7 +8,7 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, clock, entries, gone, now, reply, view
 
 from redkeep.errors import ReplyError
-from redkeep.run.steps import abortedfailover, sentinelswitchover, switchover
+from redkeep.run.steps import abortedfailover, replicapriority, sentinelswitchover, switchover
 
 ROW = ("changes", "expected")
 PAUSE, UNPAUSE = "0 CLIENT PAUSE * WRITE", "0 CLIENT UNPAUSE"
@@ -89,6 +89,21 @@ async def test_sentinels_promote_only_after_the_last_write(changes, expected, mo
         module.sentinel_switchover(world.context, world.observed, world.node(0), world.node(1)), expected
     )
     assert not world.unsaved
+
+
+@table(("priority", "expected"), [
+    ("the bar has ended", 100, "0 CONFIG; 1 CONFIG SET * 1; 2 CONFIG; 0 CONFIG; 1 CONFIG SET * 100; 2 CONFIG"),
+    ("the gate keeps its bar", 0, REFUSED),
+])  # fmt: skip
+async def test_a_switchover_overrides_no_bar(priority, expected, monkeypatch):
+    world = World(monkeypatch, "sentinel primary linked linked")
+    world.set_reply("1 INFO", f"slave_priority:{priority}".encode())
+
+    async def prefer():
+        async with replicapriority.prefer_replica(world.context, world.node(1)):
+            pass
+
+    await world.check(prefer(), expected)
 
 
 def reported(for_ms, info_age_ms=0):

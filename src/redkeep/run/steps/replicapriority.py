@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-from redkeep.errors import WireError
+from redkeep.errors import RefusedError, WireError
 from redkeep.messages import tr
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
@@ -36,10 +36,17 @@ async def prefer_replica(context: Context, new_primary: DesiredNode) -> AsyncIte
         info = replies.info(await context.fleet.call(new_primary, "INFO", "replication"))
         return info.get("slave_priority") != "0"
 
-    # The gate would overwrite our priority when it ends its bar (hostscripts/bar/common.sh).
-    await wait_for(
-        tr("{node} to be in sync", node=new_primary.name), is_unbarred, stalled_after=_GATE_SECONDS
-    )
+    # Only the gate may end its bar, and it then overwrites the priority (hostscripts/bar/common.sh).
+    what = tr("{node} to be in sync", node=new_primary.name)
+    if not await wait_for(what, is_unbarred, stalled_after=_GATE_SECONDS):
+        raise RefusedError(
+            tr(
+                "nothing was changed: {why}",
+                why=tr("this replica has restarted, and may not be promoted yet"),
+            ),
+            where=new_primary.name,
+            next=tr("run the same command again in a minute"),
+        )
     await set_priorities(context, new_primary)
     try:
         yield
