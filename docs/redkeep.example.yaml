@@ -109,6 +109,12 @@ alerts:
   language: en                       # en | zh
   from: hosts                        # the hosts send alerts themselves. Default: only redkeep watch sends them
 
+# Only if the hosts reach the bucket and the recipients through an HTTP proxy (docs/alerts.md).
+http_proxy:
+  env: SHOP_PROXY                 # holds http://USER:PASSWORD@HOST:PORT. Without a password: url: http://HOST:PORT
+  hosts: []                       # the hosts that use it. Default: all
+  direct: [myqcloud.com]          # domains and addresses that they reach without it
+
 # auto: TLS is on if traffic uses public addresses at the first apply, and the server supports it. Later it can only be turned on.
 tls: auto                         # auto | true | false | both (on the way from false to true)
 
@@ -138,7 +144,7 @@ settings:
 drills: refused                   # allowed: drills may break this deployment on purpose
 
 # Risks that apply does not ask about (docs/edits.md): one-host, eviction, clear-text, engine-flaw, mixed-versions, lost-writes,
-# older-file. true: all except older-file. Default: none.
+# hasty-failover, older-file. true: all except older-file. Default: none.
 accept_risk: []
 
 # true: the deployment is already running, and Redkeep did not create it (redkeep init --from). status and check connect

@@ -43,6 +43,10 @@ LEFT_OUT_KEYS = {
     "backup.region": "the store of the histories checks none",
     **dict.fromkeys(["engine.sha256", "engine.run_tests"], "a build from source takes minutes"),
     "alerts.from": "its messages take minutes; bench/alerts.py counts them",
+    **dict.fromkeys(
+        ["http_proxy", "http_proxy.url", "http_proxy.env", "http_proxy.hosts", "http_proxy.direct"],
+        "the store of the histories is a folder",
+    ),
     "adopted": "init --from writes it, with origin=takeover",
 }
 

@@ -5,6 +5,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from tests.live.receiver import Receiver
+from tests.live.servers import until
 
 from .site import NAME, Site
 
@@ -45,9 +46,14 @@ class Alerted:
             self.on_all(f"systemctl start redkeep-{NAME}-alerts.service")
         return self.news()
 
-    def block(self, host):
-        """The host cannot reach the webhook."""
-        chain = f"chain out {{ type filter hook output priority 0; tcp dport {self.receiver.port} reject; }}"
+    def await_news(self):
+        """Waits for the timers themselves, and then for one more look."""
+        return until(self.news, seconds=300, what="a message") + self.look()
+
+    def block(self, host, *ports):
+        """The host cannot reach the webhook, nor these ports."""
+        blocked = ", ".join(map(str, (self.receiver.port, *ports)))
+        chain = f"chain out {{ type filter hook output priority 0; tcp dport {{ {blocked} }} reject; }}"
         self.site.lab.exec(host, f"nft 'table inet blocked {{ {chain}; }}'")
 
     def unblock(self, host):

@@ -61,6 +61,27 @@ def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp
         assert traces(shop) == []
 
 
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+def test_a_failover_and_the_return_of_its_host_are_two_messages(fresh_lab, tmp_path, mode):
+    lab = fresh_lab(HOSTS)
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: {mode}\n{COMMON_SETTINGS}{ALERTS}")
+        site.run("apply", "--yes", env=shop.urls).ok()
+        with lab.inside("cli"):
+            for number in range(30):
+                site.client().set(number, number)
+        shop.look()
+        lab.power_cut("a11")
+        (alert,) = shop.await_news()
+        assert "took over from a11:" in alert
+        lab.power_on("a11")
+        (recovery,) = shop.await_news()
+        assert recovery.startswith("shop: recovered. Answering again: a11:")
+        assert bool(site.status()["kept"]) == ("may be missing, because a11:" in recovery)
+        assert shop.look() == []
+
+
 @pytest.mark.hosts("destroy")
 @pytest.mark.parametrize("end", ["destroy", "release"])
 def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):

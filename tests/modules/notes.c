@@ -12,6 +12,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 typedef int Command(void *context, void **words, int count);
@@ -88,6 +89,8 @@ int ON_LOAD(void *context, void **arguments, int count) {
     const char *argument = count ? StringPtrLen(arguments[0], NULL) : "";
     if (!strcmp(argument, "refuse")) sleep(1); /* so that a client connects first */
     if (getuid() == 0 || !strcmp(argument, "refuse") || (!strcmp(argument, "trial-only") && !getcwd(folder, 2))) return 1;
+    if (!strcmp(argument, "compiles") &&
+        mmap(NULL, 4096, PROT_WRITE | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) == MAP_FAILED) return 1;
     struct {
         uint64_t version;
         void *load, *save, *rewrite, *size, *digest, *free, *load_other, *save_other;

@@ -33,6 +33,8 @@ _PLACED: dict[str, list[Any]] = {
     "allow_from": [_NETWORKS],
     "backup.to": ["$STORE/backups", "$DISK/backups"],
     "backup.environment": [["SWEEP_STORE"]],
+    "http_proxy.url": ["http://127.0.0.1:9"],
+    "http_proxy.direct": [["localhost"]],
     "engine.path": ["$DISK/missing-server"],
     "modules.0.path": ["$DISK/missing.so"],
     "modules.0.args": [["LIMIT", 10]],

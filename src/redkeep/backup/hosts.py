@@ -24,6 +24,7 @@ from redkeep.backup.owners import Owner
 from redkeep.backup.reading import Script, read_catalog
 from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path
 from redkeep.errors import DamagedRecord, RedkeepError, RefusedError, UsageError
+from redkeep.hosts.asunit import as_unit
 from redkeep.install import rclone
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -37,6 +38,7 @@ from redkeep.run.backuphooks import owner_record
 from redkeep.run.preconditions import require_majority
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
+from redkeep.usecases.apply import httpproxy
 from redkeep.usecases.apply.services import how_to_give, not_set
 
 #: A store that does not answer delays ``apply`` by at most this number of seconds for each request.
@@ -155,6 +157,7 @@ async def install_script(deployment: Session, state: State, emit: Emit, *, start
         return moved
 
     await require_shared(deployment, names, backup_spec.to)
+    await httpproxy.install_missing(deployment, state)
     if any(await asyncio.gather(*map(install, names))):
         warning = tr(
             "warning  the backup store or its key has changed. Restore uses only the backups that this store has "
@@ -195,13 +198,12 @@ async def _keys_of_other_hosts(deployment: Session, state: State) -> dict[str, s
 async def _replace_credentials(deployment: Session, name: str, content: bytes, emit: Emit) -> None:
     """Gives a host new access keys, unless the store refuses them and accepts the host's present ones."""
     host, path = deployment.fleet.hosts[name], deployment.layout.backup_credentials
-    present = script_on(deployment, name, APPLY_TIMEOUT_S)
     await host.write([RemoteFile(f"{path}.new", content, 0o600)])
     try:
-        await replace(present, command=("env", "CREDENTIALS=credentials.new", *present.command)).run("owners")
+        await as_timer(deployment, name, "CREDENTIALS=credentials.new").run("owners")
     except RedkeepError as error:
         with contextlib.suppress(RedkeepError):
-            await present.run("owners")
+            await as_timer(deployment, name).run("owners")
             await host.run(shlex.join(["rm", "-f", f"{path}.new"]))
             warning = tr(
                 "warning  {host} keeps its access keys, because those of this shell do not work: {reason}",
@@ -232,6 +234,15 @@ def server_hosts(state: State) -> list[str]:
 def script_on(deployment: Session, host: str, timeout_s: float | None = None) -> Script:
     installed = Script(deployment.fleet.hosts[host], (script_path(deployment.layout),))
     return replace(installed, timeout_s=timeout_s) if timeout_s else installed
+
+
+def as_timer(deployment: Session, host: str, *variables: str) -> Script:
+    """For a test of the store. The login can have a proxy, an SSH agent or keys that the timers lack."""
+    script = script_on(deployment, host, APPLY_TIMEOUT_S)
+    command = ("env", *variables, *script.command)
+    return replace(
+        script, command=as_unit(command, seconds=APPLY_TIMEOUT_S) if deployment.systemd else command
+    )
 
 
 async def read_owner(deployment: Session) -> Owner | None:

@@ -51,7 +51,8 @@ class Script(Value):
         Reports the progress of the snapshot of ``node``.
         """
         command, meter = shlex.join([*self.command, *words]), RateMeter()
-        call = asyncio.create_task(self.host.run(command, timeout=self.timeout_s, check=False))
+        title = "" if len(self.command) == 1 else shlex.join(["backup", *words])
+        call = asyncio.create_task(self.host.run(command, timeout=self.timeout_s, check=False, title=title))
 
         async def has_ended() -> bool | Pending:
             await asyncio.wait([call], timeout=_PROGRESS_S if node else None)

@@ -5,24 +5,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import shlex
 import time
+from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 
 from redkeep.backup.hostfiles import differing, program_files
 from redkeep.backup.hosts import (
-    APPLY_TIMEOUT_S,
     applied_settings,
+    as_timer,
     install_script,
     require_shared,
-    script_on,
     server_hosts,
 )
 from redkeep.backup.installed import read_installed
 from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
-from redkeep.backup.reading import Script, read_catalog
+from redkeep.backup.reading import read_catalog
 from redkeep.backup.timer import enable_timers_command, remove_timers_command
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.install import runtime
@@ -35,10 +36,14 @@ from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 from redkeep.tasks import in_background
+from redkeep.usecases.apply.httpproxy import with_proxy_hint
 from redkeep.usecases.apply.services import Outcome, Secret, Service
 
 #: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
 _SET_UP = "during apply: "
+#: How rclone says that it cannot connect, and that it is not let in.
+_NO_CONNECTION = "dial tcp|proxyconnect|Proxy Authentication"
+_NO_ACCESS = f"StatusCode: 40[137]|{_NO_CONNECTION}"
 
 
 def _any_host_has(state: State, path: str) -> bool:
@@ -105,20 +110,18 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     except RedkeepError as error:
         return Outcome("backups", errors=(error,))
     await _prepare_restores(deployment, state, emit)
-    first = script_on(deployment, server_hosts(state)[0], APPLY_TIMEOUT_S)
-    try:
-        catalog = await read_catalog(first, owner)
-        await _announce(first, catalog, state, emit)
-    except RedkeepError as error:
-        return await _store_failed(deployment, state, error, emit)
-    problem = shlex.quote(layout.backup_problem)
-    had_failed = await first.host.run(f"grep -qs '^{_SET_UP}' {problem} && rm -f {problem}", check=False)
-    mended = has_new_keys or (never_worked and had_failed.ok)
-    if mended:  # the timers' runs have failed for the same reason
-        forget = f"rm -f {shlex.quote(layout.base)}/backup/problem-*"
-        await asyncio.gather(
-            *(deployment.fleet.hosts[name].run(forget, check=False) for name in server_hosts(state))
-        )
+    names = server_hosts(state)
+    reading = asyncio.ensure_future(read_catalog(as_timer(deployment, names[0]), owner))
+    if failures := await _try_store(deployment, state, reading, owner, emit):
+        return await _store_failed(deployment, state, failures, emit)
+    catalog = reading.result()
+    # The timers' runs have failed for the same reason.
+    pattern = "^" if has_new_keys else f"^{_SET_UP}|{_NO_ACCESS}"
+    forget = (
+        f"cd {shlex.quote(layout.base)}/backup && grep -Els {shlex.quote(pattern)} problem-* | xargs -r rm -v"
+    )
+    results = await asyncio.gather(*(deployment.fleet.hosts[name].run(forget, check=False) for name in names))
+    mended = has_new_keys or (never_worked and any(result.stdout for result in results))
     had_settings = _any_host_has(state, layout.backup_settings)
     return Outcome(
         "backups",
@@ -133,7 +136,7 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
     if deployment.spec.backup is None or _any_host_has(state, layout.backup_problem):
         return None
     backup_spec, names = applied_settings(deployment), server_hosts(state)
-    first = script_on(deployment, names[0], APPLY_TIMEOUT_S)
+    first = as_timer(deployment, names[0])
     runtimes = (
         runtime.is_missing(hosts[h.name], facts[h.name]) for h in deployment.spec.hosts if h.name in facts
     )
@@ -145,44 +148,65 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
         if not (installed.owner and installed.has_records) or installed.outdated or any(missing):
             await sharing  # so that it deletes its test files
             return None
-        owner = installed.owner
-
-        async def try_store() -> RedkeepError | None:
-            try:
-                await _announce(first, replace(await reading, me=owner), state, emit)
-            except RedkeepError as error:
-                return error
-            return None
-
         timers = enable_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
-        async with in_background(try_store()) as (trying,):
+        async with in_background(_try_store(deployment, state, reading, installed.owner, emit)) as (trying,):
             await asyncio.gather(sharing, *(hosts[name].run(timers) for name in names if deployment.systemd))
-            error = await trying
-    return (
-        await _store_failed(deployment, state, error, emit)
-        if error
-        else Outcome("backups", was_in_order=True)
-    )
+            failures = await trying
+    if failures:
+        return await _store_failed(deployment, state, failures, emit)
+    return Outcome("backups", was_in_order=True)
 
 
-async def _announce(script: Script, catalog: Catalog, state: State, emit: Emit) -> None:
-    """Warns of what the store holds, and stores the owner's record, which proves that the hosts may write there."""
-    assert state.desired.spec.backup is not None
-    for text in owner_notices(catalog, state.desired.spec.backup.every, time.time()):
-        emit(Note(text))
-    _warn_of_modules(catalog, state, emit)
-    await script.run("announce")
+async def _try_store(
+    deployment: Session, state: State, reading: Awaitable[Catalog], owner: Owner, emit: Emit
+) -> dict[str, RedkeepError]:
+    """Warns of what the store holds. Each host stores the owner's record, because after a failover any may have to.
+
+    ``reading`` runs on the first host. Returns host -> its error.
+    """
+    section, names = applied_settings(deployment), server_hosts(state)
+    # Only S3 replaces a file in one step.
+    turn = contextlib.nullcontext() if section.to.startswith("s3:") else asyncio.Lock()
+    failures = {}
+
+    async def try_from(name: str) -> None:
+        try:
+            if name == names[0]:
+                catalog = replace(await reading, me=owner)
+                for text in owner_notices(catalog, section.every, time.time()):
+                    emit(Note(text))
+                _warn_of_modules(catalog, state, emit)
+            async with turn:
+                await as_timer(deployment, name).run("announce")
+        except RedkeepError as error:
+            failures[name] = error
+
+    await asyncio.gather(*map(try_from, names))
+    return {name: failures[name] for name in names if name in failures}
 
 
-async def _store_failed(deployment: Session, state: State, error: RedkeepError, emit: Emit) -> Outcome:
-    """A store that has a verified backup and fails now is a fault of the store. Only that is a warning, and no error."""
-    backup_spec, layout, host = deployment.spec.backup, deployment.layout, server_hosts(state)[0]
-    assert backup_spec is not None
-    with contextlib.suppress(RedkeepError):
-        await record_problem(deployment, host, f"{_SET_UP}{error.what}")
+async def _store_failed(
+    deployment: Session, state: State, failures: Mapping[str, RedkeepError], emit: Emit
+) -> Outcome:
+    """A store that has a verified backup, and fails for all hosts now, is at fault. Only that is a warning, and no error."""
+    backup_spec, layout = applied_settings(deployment), deployment.layout
+    for name, each in failures.items():
+        with contextlib.suppress(RedkeepError):
+            await record_problem(deployment, name, f"{_SET_UP}{each.what}")
+    error, host = next(iter(failures.values())), listed(failures)
+    if len(failures) > 1:
+        error.where = tr("hosts {hosts}", hosts=host)
+    cannot_connect = bool(re.search(_NO_CONNECTION, error.what))
+    if cannot_connect and backup_spec.to.startswith("s3:"):
+        advice = tr(
+            "check that this host can reach the endpoint in backup.to; an internal one works only in its region"
+        )
+        error.next = with_proxy_hint(advice, deployment.spec)
+    if len(failures) < len(server_hosts(state)):
+        return Outcome("backups", errors=(error,))
     proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
     if not any(isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)):
-        if backup_spec.environment:
+        if backup_spec.environment and not cannot_connect:
             error.next = tr(
                 "{advice}. At a terminal, {apply} asks for the keys again",
                 advice=error.next,

@@ -18,6 +18,7 @@ _SUBJECTS = {
     "backup.environment": tr("A secret of the backup store"),
     "alerts.to": tr("The webhook address or Apprise URL for alerts"),
     "alerts.heartbeat": tr("The URL of the heartbeat"),
+    "http_proxy": tr("The URL of the hosts' HTTP proxy, as http://USER:PASSWORD@HOST:PORT"),
     "passwords": tr("A password that the deployment file names"),
 }
 

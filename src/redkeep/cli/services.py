@@ -10,11 +10,12 @@ if TYPE_CHECKING:
 
 
 def services_of(spec: Spec) -> list[Service]:
-    """Backups also without that key, because their set-up removes the timers. A step removes the alerts."""
+    """The proxy and backups also without their keys, because their set-up removes them. A step removes the alerts."""
     from redkeep.backup.setup import BACKUPS
+    from redkeep.usecases.apply.httpproxy import HTTP_PROXY
 
     if not spec.hosts_alert:
-        return [BACKUPS]
+        return [HTTP_PROXY, BACKUPS]
     from redkeep.watch.hosts.setup import ALERTS
 
-    return [BACKUPS, ALERTS]
+    return [HTTP_PROXY, BACKUPS, ALERTS]

@@ -28,6 +28,7 @@ from redkeep.observe.usage.memorysurvey import with_memory
 from redkeep.observe.usage.survey import Connect, with_usage
 from redkeep.observe.vantages import VantagePoints
 from redkeep.observe.visits import PATIENCE, TIMEOUT, NodeReport, Route, Visitor, examine_node
+from redkeep.planning.alertstatus import AlertStatus
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.managedconf import saved_settings
@@ -137,6 +138,7 @@ async def examine_deployment(
             for host in (node.network.announce, node.network.for_clients)
         ),
         possible_losses=possible_losses(state.observed.kept),
+        cannot_send=AlertStatus.of_hosts(state.desired, state.observed).failing,
         returned_hosts={
             name: tuple(
                 Address(address, sock.port) for sock in facts.listeners for address in facts.addresses

@@ -164,6 +164,7 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         libc = "musl"
     elif not libc.startswith("glibc"):
         libc = ""
+    disks = [(int(words[3]) * 1024, int(words[1]) * 1024) for words in map(str.split, parts["disk"][1:])]
     places = parse_places(parts["places"])
     waits = _marks(parts, "gate.waits")
     installed_as = re.search(r" (?:server|Sentinel) (\S+):\d+ of ", "\n".join(parts["installed"]))
@@ -177,7 +178,10 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         versions=_versions(parts["versions"]),
         root=parts["machine"][1] == "0",
         memory=memory["MemTotal"],
-        disk_free=int(parts["disk"][-1].split()[3]) * 1024,
+        disk_free=disks[-1][0],
+        disk_size=disks[-1][1],
+        system_disk=disks[0],
+        last_look=tuple(tuple(line.split()) for line in parts["look"] if line.strip()),
         clock_offset=float(host_time[0]) + rounding - (before + after) / 2,
         clock_uncertainty=(after - before) / 2 + rounding,
         addresses=tuple(_addresses(parts["address"])),

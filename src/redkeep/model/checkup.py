@@ -381,6 +381,8 @@ class Checkup(Value):
     leaving: frozenset[Address] = frozenset()
     #: the kept copies which say that writes may be missing
     possible_losses: tuple[KeptCopy, ...] = ()
+    #: the hosts that cannot send alerts
+    cannot_send: tuple[str, ...] = ()
     #: the events of hosts: their starts, and drills
     events: tuple[LogEvent, ...] = ()
     name_lookups: tuple[NameLookup, ...] = ()

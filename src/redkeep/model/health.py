@@ -20,27 +20,8 @@ TOPICS: tuple[Topic, ...] = get_args(Topic)
 
 HealthState = Literal["ok", "migrating", "degraded", "down"]
 
-#: Scripts decide by these, so a released kind keeps its meaning. docs/scripting.md explains each of them, and
-#: ``run/health/causes.py`` orders them.
-Kind = Literal[
-    "address-changed", "address-wrong", "backup-failed", "backup-lost", "backup-not-running",
-    "backup-other-store", "backup-overdue", "backup-program-missing", "backup-store-unseen", "backup-unknown",
-    "backup-unverified", "cannot-start", "certificate-due", "certificate-expired", "clear-clients-lost",
-    "clock-wrong", "cluster-broken", "data-missing", "disk-full", "disk-low", "drift", "drift-unknown",
-    "failover-barred", "filter-broken", "foreign-node", "foreign-replica", "full-sync", "host-behind",
-    "host-down", "host-empty", "host-outdated", "host-removed", "keep-timed-out", "load-failed", "memory-full",
-    "memory-low", "migration-stuck", "module-file", "module-missing", "module-versions", "modules-differ",
-    "network-cut", "no-failover", "no-writes", "node-down", "old-access",
-    "port-blocked", "port-taken", "primary-replaced", "primary-uncertain", "promotion-needed", "proxy-cut-off",
-    "proxy-down", "proxy-no-majority", "proxy-no-writes", "proxy-outdated", "proxy-unchecked",
-    "removed-host-runs", "replica-catching-up", "replica-differs", "replica-lags", "replica-unlinked",
-    "restore-unfinished", "save-failed", "sentinel-broken", "sentinels-disagree", "sentinels-down",
-    "slots-open", "two-primaries", "would-not-start", "writes-need-nodes", "writes-refused",
-]  # fmt: skip
-
-#: The problems because of which a write through a proxy fails.
-PROXY_FAILURES: tuple[Kind, ...] = ("proxy-down", "proxy-no-writes", "proxy-no-majority")
-PROXY_KINDS: tuple[Kind, ...] = (*PROXY_FAILURES, "proxy-cut-off", "proxy-unchecked", "proxy-outdated")
+#: A key of the table in ``troubles/table.py``. Scripts decide by these, so a released kind keeps its meaning.
+Kind = str
 
 
 class Advice(Value):
@@ -114,7 +95,7 @@ class Condition(Value):
     cause: Condition | None = None
     #: for a problem that ends when this transfer does
     progress: Transfer | None = None
-    #: for a problem of memory: the server
+    #: for a limit or a refused write: the server
     node: str = ""
 
     def __post_init__(self) -> None:

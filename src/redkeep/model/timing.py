@@ -12,13 +12,14 @@ class Timing(Value):
     failover_timeout_ms: int
 
 
+#: A Sentinel connects to the primary at most once a second (``sentinelReconnectInstance`` in sentinel.c), also right
+#: after a failover. With 1,000 ms it can call the new primary down before it has connected, and start a second failover.
+MIN_SENTINEL_MS = 1_250
 #: Preset -> detection time in milliseconds: (Cluster, Sentinel). ``fast`` is safe within one data centre.
 #: ``balanced`` tolerates the network pauses of 1-2 s that are common between clouds. ``patient`` is close to the
 #: defaults of Redis and Valkey.
-#: A Sentinel connects to the primary at most once a second (``sentinelReconnectInstance`` in sentinel.c), also right
-#: after a failover. With 1,000 ms it can call the new primary down before it has connected, and start a second failover.
 DETECTION_MS: dict[str, tuple[int, int]] = {
-    "fast": (2_000, 1_250),
+    "fast": (2_000, MIN_SENTINEL_MS),
     "balanced": (5_000, 5_000),
     "patient": (15_000, 30_000),
 }

@@ -328,6 +328,11 @@ class HostFacts(Value):
     tunnels: Tunnels = field(default_factory=Tunnels)
     #: server folder -> the offsets that its primary had
     heard: Mapping[str, Heard] = field(default_factory=dict, repr=False)
+    #: the size that belongs to ``disk_free``; and the free space and size of the disk with the deployment's folder
+    disk_size: int = 0
+    system_disk: tuple[int, int] = (0, 0)
+    #: the words of each line of the host's last look for trouble (``hostscripts/alerts``), if that is recent
+    last_look: tuple[tuple[str, ...], ...] = ()
 
     def saved_users(self, aclfile: str) -> list[str]:
         return [line.partition(":")[2] for line in self.acl_lines if line.startswith(f"{aclfile}:")]

@@ -9,10 +9,11 @@ from redkeep.messages import tr
 from redkeep.model.checkup import number
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import listed
-from redkeep.model.health import Advice, Condition, Kind, Topic, as_text, to_repair
+from redkeep.model.health import Advice, Condition, Topic, as_text, to_repair
 from redkeep.model.nextstart import NOT_SETTINGS
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
+from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import has_lost_its_files, missing_socket
 

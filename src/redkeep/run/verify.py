@@ -19,10 +19,10 @@ from redkeep.errors import RedkeepError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import joined, tr
-from redkeep.model.health import Kind
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import RateMeter
+from redkeep.model.troubles import Kind
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode

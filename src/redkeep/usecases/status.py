@@ -77,6 +77,8 @@ class NodeStatus(Value):
     current: str | None = None
     #: whether the replica stays more than a few seconds behind
     behind: bool = False
+    #: what the server fails to do although it answers: "writes" or "saves"
+    fails: str | None = None
 
     @classmethod
     def of(
@@ -175,7 +177,11 @@ async def status(
         deployment, state = applied
         desired, observed = state.desired, state.observed
         nodes = tuple(
-            replace(_node_status(n, desired, observed), behind=n.name in assessment.lagging)
+            replace(
+                _node_status(n, desired, observed),
+                behind=n.name in assessment.lagging,
+                fails=_fails(n.name, assessment.health),
+            )
             for n in desired.all_nodes
         )
         health = assessment.health
@@ -232,6 +238,12 @@ async def status(
             assessment.running_backups,
             AlertStatus.of_hosts(desired, observed),
         )
+
+
+def _fails(node: str, health: Health) -> str | None:
+    if any(p.topic == "writes" and p.node == node for p in health.problems):
+        return "writes"
+    return "saves" if any(p.kind == "save-failed" and node in p.stops for p in health.problems) else None
 
 
 def _coming_notices(desired: Desired, observed: Observed) -> list[str]:

@@ -13,11 +13,8 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import joined, tr
 from redkeep.messages.text import Suggestion
 from redkeep.model.advice import Run
-from redkeep.model.health import (
-    PROXY_FAILURES,
-    PROXY_KINDS,
-    Advice,
-)
+from redkeep.model.health import Advice
+from redkeep.model.troubles import PROXY_FAILURES, PROXY_KINDS
 from redkeep.model.values import Value
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 

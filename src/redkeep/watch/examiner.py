@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterator
 from typing import TYPE_CHECKING, Any
 
+from redkeep.model.troubles import TROUBLES
 from redkeep.watch.announcer import Announcer
 from redkeep.watch.checkups import Checkup, HealthReport
 from redkeep.watch.deployments import WatchedDeployment
@@ -17,8 +18,7 @@ if TYPE_CHECKING:
 _CHECK_INTERVAL_S, _CHECK_AFTER_ERROR_S, _CHECK_IN_INCIDENT_S = 3600.0, 300.0, 50.0
 #: Seconds between runs of redkeep status: normally, while it says that writes fail, and to confirm a problem.
 _STATUS_INTERVAL_S, _STATUS_IN_OUTAGE_S, _STATUS_TO_CONFIRM_S = 60.0, 20.0, 10.0
-#: Rules of redkeep check whose findings cause a message: within days, these problems can stop writes or lose data.
-_ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
+_ALERT_RULES = [rule for row in TROUBLES.values() if row.is_watched for rule in row.rules]
 
 
 class Examiner:

@@ -132,7 +132,7 @@ async def send(url: str, title: str, text: str, kind: str) -> Failure | None:
         async with asyncio.timeout(_ATTEMPT_TIMEOUT_S):
             output, errors = await process.communicate(text.encode())
     except TimeoutError:
-        return Failure("no answer in time")
+        return Failure(tr("no answer in time"))
     except OSError as error:  # no memory or file descriptors for the subprocess
         return Failure(str(error))
     finally:
@@ -151,7 +151,7 @@ def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
         result = json.loads(output)
     except ValueError:
         last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
-        return Failure(tr("Apprise gave no result: {last_line}", last_line=last_line or "it was stopped"))
+        return Failure(tr("Apprise gave no result: {last_line}", last_line=last_line or tr("it was stopped")))
     if "apprise --help" in result["log"]:  # the rest of Apprise's message contains the secret URL
         return _PLAIN_HTTP if re.match("(?i)https?://", url) else _UNREADABLE
     service, replies = service_of(url), result["replies"]
@@ -163,7 +163,11 @@ def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
         return failure
     if result["status"]:
         last_line = result["log"].strip().rpartition("\n")[2].rpartition(" - WARNING - ")[2]
-        return Failure(last_line or tr("Apprise ended with status {status}", status=result["status"]))
+        if "connection error" in last_line.lower():
+            return Failure(tr("the connection failed: {words}", words=last_line))
+        if last_line:
+            return Failure(tr("the message was not accepted: {words}", words=last_line))
+        return Failure(tr("Apprise ended with status {status}", status=result["status"]))
     return None
 
 

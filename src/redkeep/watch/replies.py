@@ -35,7 +35,7 @@ class Failure(Value):
 
 
 class Service(Value):
-    name: str = "the service"
+    name: str = tr("the service")
     #: a regular expression for the start of its Apprise URLs
     urls: str = ""
     #: the keys that may hold the result code in a reply; empty if the format of the replies is not known
@@ -117,17 +117,23 @@ def refusal(service: Service, status: int, body: str, retry_after: str = "") -> 
             wait_s,
         )
     if status >= 300:
-        reason = tr("{service} answered with HTTP status {status}", service=service.name, status=status) + (
-            f": {quoted}" if quoted else ""
-        )
         passing = status in (408, 429) or status >= 500
+        reason = (
+            tr("{service} answered with HTTP status {status}", service=service.name, status=status)
+            if passing or status < 400
+            else tr("{service} refused it with HTTP status {status}", service=service.name, status=status)
+        ) + (f": {quoted}" if quoted else "")
+        if status == 407:
+            return Failure(
+                tr("the HTTP proxy refuses the login"), True, tr("correct the proxy's user and password")
+            )
         return Failure(reason, not passing, _WAIT if passing else _COMPARE_URL, wait_s)
     if service.code_keys and code != "0":
         return Failure(
             tr(
                 "the reply is not one of {service}: {quoted}",
                 service=service.name,
-                quoted=quoted or "it is empty",
+                quoted=quoted or tr("it is empty"),
             ),
             advice=tr("check whether a proxy or a firewall answers in place of the service"),
         )
@@ -142,8 +148,9 @@ def heartbeat_refusal(body: str) -> str:
     """Returns the reason if the body of an HTTP 200 says that a heartbeat was not counted.
 
     healthchecks.io answers "OK (not found)" or "OK (rate limited)". Uptime Kuma answers ``{"ok": false, "msg": ...}``.
+    The limit is five requests a minute, so it only means that other hosts' requests have arrived.
     """
-    if body.startswith("OK ("):
+    if body.startswith("OK (") and not body.startswith("OK (rate limited)"):
         return tr("the service answered {body}", body=body.strip()[:_MAX_QUOTED])
     failure = refusal(Service(), 200, body)
     return failure.reason if failure else ""

@@ -28,6 +28,11 @@ if TYPE_CHECKING:
 
 
 _UNITS, _ENVIRONMENTS = Path("/etc/systemd/system"), Path("/etc/redkeep")
+#: With these, the service connects and sends in the same way as ``redkeep watch --test`` in this shell.
+_INHERITED = (
+    *("SSH_ASKPASS", "XDG_STATE_HOME", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"),
+    *(case(f"{name}_proxy") for name in ("http", "https", "all", "no") for case in (str.lower, str.upper)),
+)
 
 
 def _unit(deployment: str) -> str:
@@ -119,7 +124,7 @@ def _files(
     for role, source in spec.passwords:
         if source and source.env:
             variables[source.env] = password_from_environment(source.env, f"{file}: passwords.{role}")
-    variables |= {key: os.environ[key] for key in ("SSH_ASKPASS", "XDG_STATE_HOME") if os.environ.get(key)}
+    variables |= {key: os.environ[key] for key in _INHERITED if os.environ.get(key)}
     variables |= deployment.environment
     command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page_options]
     unit = f"""\

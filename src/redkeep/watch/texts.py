@@ -71,6 +71,9 @@ class Texts:
         """Marks a text like ``tr``, and translates it at once."""
         return translated(tr(template, **values), self._language)
 
+    def translated(self, text: str) -> str:
+        return translated(text, self._language)
+
     def quoted(self, text: str) -> str:
         """Translates what another process said: a command of Redkeep, or the reader of the servers' logs."""
         return translated(recognized(text, self._language), self._language)

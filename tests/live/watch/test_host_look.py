@@ -3,23 +3,29 @@
 import asyncio
 import subprocess
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from redkeep.watch.hosts.ledger import Trouble
 from redkeep.watch.hosts.marks import Marks
+from redkeep.watch.hosts.relay import Relay
 from redkeep.watch.hosts.settings import Settings
 from tests.live.receiver import Receiver
 from tests.live.servers import available
 from tests.live.site import Site
 
 
-def look(base):
+def raw_look(base):
     command = f"{base}/bin/alerts --servers '' 3<{base}/alerts/settings"
     done = subprocess.run(["bash", "-c", command], capture_output=True, text=True, check=True)
     assert not done.stderr
-    return [line.split() for line in done.stdout.splitlines() if not line.startswith("data")]
+    return done.stdout
+
+
+def look(base):
+    return [line.split() for line in raw_look(base).splitlines() if not line.startswith(("data", "note-"))]
 
 
 async def check_marks(settings):
@@ -33,6 +39,18 @@ async def check_marks(settings):
         assert not await other.was_sent("ELSEWHERE", began)
         await one.note_sent("TO", [ended])
         assert not await other.was_sent("TO", began)
+
+
+async def check_relay(settings, base):
+    disk = Trouble("disk-full", "elsewhere", ["1", "100"], owed=["TO"], host="elsewhere")
+    with closing(await Marks.open(settings, ())) as marks:
+        here = Relay(settings, marks)
+        with closing(Relay(replace(settings, host="elsewhere"), marks)) as there:
+            await there.offer("TO", [disk])
+            assert (await here.offered("TO"), await here.offered("ELSEWHERE")) == ([disk], [])
+            assert await Relay(replace(settings, id="forged"), marks).offered("TO") == []
+            assert "note-offers" in await asyncio.to_thread(raw_look, base)
+        assert "note-offers" not in await asyncio.to_thread(raw_look, base)
 
 
 @pytest.mark.parametrize(
@@ -57,5 +75,6 @@ def test_look_and_marks_work_with_full_memory(tmp_path, binary, mode, more):
                 assert found.keys() == {"primary", "memory-full", "no-writes"}
                 assert found["no-writes"] == [f"local:{site.port}", "OOM"]
                 asyncio.run(check_marks(Settings.read(base / "alerts")))
+                asyncio.run(check_relay(Settings.read(base / "alerts"), base))
         finally:
             site.destroy()

@@ -14,8 +14,8 @@ from redkeep.model.events import StageStarted
 from redkeep.model.health import Health
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
-from redkeep.planning.health.writes import limit_conditions, write_conditions
-from redkeep.planning.writewarnings import write_warnings
+from redkeep.planning.health.limits import limit_conditions
+from redkeep.planning.health.writes import write_conditions
 from redkeep.usecases.apply.command import ApplyResult
 from redkeep.usecases.url import Endpoint
 
@@ -27,7 +27,6 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     )
     assert list(limit_conditions(healthy)) == []
     health = Health(tuple(limit_conditions(full)))
-    assert health.texts == tuple(p.text for p in write_warnings(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
     output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), health=health), "shop")
     assert "has problems:" in output

@@ -3,25 +3,21 @@
 ``tests/advice.py`` holds the two together in every test that runs ``check`` on a deployment of Redkeep.
 """
 
-from pathlib import Path
+from tests.knownfaults import NOT_IN_STATUS
 
-from tests.knownfaults import ALSO_IN_STATUS, NOT_IN_STATUS
-
-import redkeep
 from redkeep.doctor.rules import RULES
+from redkeep.model.troubles import TROUBLES
 
 
-def test_every_rule_is_in_one_of_the_tables():
+def test_every_rule_belongs_to_a_kind_or_has_a_reason():
+    of_kinds = {rule for row in TROUBLES.values() for rule in row.rules}
     others = [rule for rules in NOT_IN_STATUS.values() for rule in rules.split()]
-    listed = [rule for rules in ALSO_IN_STATUS.values() for rule in rules.split()] + others
-    assert sorted(listed) == sorted(RULES), (
-        "decide in tests/knownfaults.py whether status must know of the new rule"
+    assert sorted([*of_kinds, *others]) == sorted(RULES), (
+        "name the new rule in model/troubles/table.py, or say in tests/knownfaults.py why status can be ok"
     )
 
 
-def test_the_conditions_of_the_table_exist():
-    package = Path(redkeep.__file__).parent
-    source = "".join(
-        file.read_text() for name in ("model", "planning", "run") for file in (package / name).rglob("*.py")
-    )
-    assert [name for name in ALSO_IN_STATUS if f'"{name}"' not in source] == []
+def test_the_table_names_only_rules_and_kinds_that_exist():
+    for row in TROUBLES.values():
+        assert {*row.explained_by} <= RULES.keys()
+        assert {*row.follows, *filter(None, [row.after])} <= TROUBLES.keys()

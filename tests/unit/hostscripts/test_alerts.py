@@ -7,6 +7,7 @@ import time
 import pytest
 
 from redkeep.hostscripts import script
+from redkeep.model.troubles import shell_limits
 
 NOW = int(time.time())
 
@@ -26,10 +27,12 @@ def bash(tmp_path):
             "AWAKE": 0,
             "SEEN": "",
             "BACKUP_EVERY": 3600,
+            "TIMERS": "true",
+            **shell_limits(),
         }
         environment = os.environ | {name: str(value) for name, value in (given | variables).items()}
         done = subprocess.run(
-            ["bash", "-c", f". ./alerts; {command}"],
+            ["bash", "-c", f". ./alerts; timers_run() {{ $TIMERS; }}; {command}"],
             cwd=tmp_path,
             env=environment,
             capture_output=True,
@@ -58,7 +61,7 @@ def bash(tmp_path):
 def test_when_a_backup_is_overdue(bash, ages, variables, expected):
     for name, age in ages.items():  # empty, as on a full disk
         bash(f"touch -d @{NOW - age} backup/{name}")
-    assert bash("look_at_backups '' | cut -d ' ' -f 3", **variables) == expected
+    assert bash("look_at_backups '' | grep -v ^note- | cut -d ' ' -f 3", **variables) == expected
 
 
 def test_a_lost_backup_that_was_replaced_at_once_is_reported_once(bash):
@@ -87,16 +90,53 @@ def test_a_failover_just_after_a_switchover_is_told_from_it(bash):
 
 
 @pytest.mark.parametrize(
-    ("policy", "expiring", "was_full", "percent"),
+    ("ages", "minutes", "variables", "expected"),
     [
-        ("noeviction", 90, "", 95),
-        ("allkeys-lru", 0, "yes", 0),
-        ("volatile-lru", 1, "", 95),
-        ("volatile-lru", 50, "", 0),
-        ("volatile-lru", 50, "yes", 95),
+        ({"problem-writes": 0, "writes": 200}, 3, {}, ""),
+        ({"problem-writes": 0, "writes": 240}, 3, {}, "backup-failed - a"),
+        ({"problem-writes": 0, "writes": 400}, 0, {}, ""),  # as after a reboot
+        ({"problem-writes": 0, "writes": 900}, 10, {}, "backup-failed - a"),
+        ({"problem-due": 240}, 4, {}, ""),
+        ({"problem-due": 0}, 5, {}, "backup-failed - a"),
+        ({}, 2, {"TIMERS": "false"}, ""),
+        ({"writes": 900}, 3, {"TIMERS": "false"}, "backups-stopped a timers"),
     ],
 )
-def test_only_a_server_that_cannot_evict_gets_full(bash, policy, expiring, was_full, percent):
-    info = f"#\nused_memory:95\nmaxmemory:100\nmaxmemory_policy:{policy}\n"
-    info += f"db0:keys=100,expires={expiring}\ndb1:keys=1,expires=1\n"
-    assert bash(f'read_fullness "$INFO" "{was_full}"; echo $PERCENT', INFO=info) == str(percent)
+def test_when_backups_have_ended(bash, ages, minutes, variables, expected):
+    for name, age in ({"proved": 100} | ages).items():
+        bash(f"touch -d @{NOW - age} backup/{name}")
+    seen = "".join(
+        f"note-since {what} {NOW - 60 * minutes}\n" for what in ("backup-failed,-", "backups-stopped,a")
+    )
+    assert bash("look_at_backups '' | grep -v ^note-", SEEN=seen, **variables) == expected
+
+
+def test_timers_that_run_again_get_time_to_catch_up(bash):
+    bash(f"touch -d @{NOW - 9000} backup/proved backup/writes")
+    seen = "backups-stopped a timers"
+    for seconds, is_overdue in (0, False), (300, False), (600, True):
+        seen = bash("look_at_backups ''", SEEN=seen, NOW=NOW + seconds)
+        assert ("backup-overdue" in seen) == is_overdue
+
+
+@pytest.mark.parametrize(
+    ("record", "values"),
+    [
+        ("format=1\nreason=former-primary\nfrom=10\nuntil=20\n", "former-primary 10 20"),
+        ("format=1\nreason=rollback\nfrom=\nuntil=20\nerror=x from=5 y\n", "rollback 0 20"),
+        ("", "unknown 0 0"),
+    ],
+)
+def test_a_record_of_missing_writes_gives_its_period_and_cause(bash, record, values):
+    copy = "6379/data/kept/20260301-021500"
+    found = bash(f'mkdir {copy}; printf %s "$RECORD" >{copy}/record; look_at_records', RECORD=record)
+    assert found == f"missing-writes a:6379/20260301-021500 {values}"
+
+
+def test_a_command_starts_the_count_of_minutes_anew(bash):
+    seen = "out-of-sync b:1 unlinked\nnote-since out-of-sync,c:1 5"
+    ask = 'forget_durations; echo "$SEEN"'
+    bash("touch -d '-1 minute' work/seen")
+    assert bash(ask, SEEN=seen, PAUSE=0) == seen
+    bash("echo '(restart)' >operator.lock")
+    assert bash(ask, SEEN=seen, PAUSE=0) == "out-of-sync b:1 unlinked"

@@ -2,7 +2,6 @@
 
 import re
 from pathlib import Path
-from typing import get_args
 
 import pytest
 
@@ -11,10 +10,10 @@ from redkeep.model.checkup import BackupTimes
 from redkeep.model.health import (
     Advice,
     Condition,
-    Kind,
 )
+from redkeep.model.troubles import TROUBLES
 from redkeep.planning.health.backups import last_backup_condition
-from redkeep.run.health.causes import ORDER, by_cause
+from redkeep.run.health.causes import by_cause
 from redkeep.run.health.postponed import Postponing
 from redkeep.run.health.verdict import verdict
 
@@ -90,7 +89,7 @@ def test_every_kind_has_a_place_in_the_order_and_in_the_manual():
     page = (Path(__file__).parents[3] / "docs/scripting.md").read_text()
     table = page.partition("### Kinds of problems")[2].partition("\n## ")[0]
     documented = re.findall(r"`([a-z-]+)`", "".join(re.findall(r"(?m)^\|[^|]*", table)[2:]))
-    assert sorted(ORDER) == sorted(get_args(Kind)) == sorted(documented)
+    assert sorted(kind for kind, row in TROUBLES.items() if not row.is_notice) == sorted(documented)
 
 
 def test_there_is_no_step_while_another_command_runs():

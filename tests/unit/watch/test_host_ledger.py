@@ -1,9 +1,12 @@
 """What is news for a host, and how it is worded. The lines are those of ``hostscripts/alerts/main.sh``."""
 
+import re
 import subprocess
+from dataclasses import replace
 
 import pytest
 
+from redkeep.model.troubles import ALERTS
 from redkeep.watch.hosts.ledger import Ledger, parse_look
 from redkeep.watch.hosts.presence import left_to_watch, note_script
 from redkeep.watch.hosts.settings import Node, Settings
@@ -48,6 +51,11 @@ class Host:
         ("backup-overdue - writes 1700000000", "new writes"),
         ("backup-lost - 1700000000", "has lost"),
         ("missing-writes c:6379/20260301-021500", "writes may be missing"),
+        ("missing-writes c:6379/1 rollback 0 1700000000", "writes before 11-1"),
+        ("missing-writes c:6379/1 former-primary 1700000000 1700000009", "because c:6379 was the primary"),
+        ("out-of-sync b:6379 syncing", "has been copying"),
+        ("out-of-sync b:6379 behind", "stays behind"),
+        ("no-failover 0 a:6379 logins", "too few Sentinels"),
     ],
 )
 def test_each_trouble_gives_one_message_and_one_recovery(line, fact, language):
@@ -58,6 +66,33 @@ def test_each_trouble_gives_one_message_and_one_recovery(line, fact, language):
     assert (fact in alert) == (language == "en")
     assert ("recovered" if language == "en" else "恢复") in recovery
     assert host.ledger == Ledger()
+
+
+@pytest.mark.parametrize("name", ALERTS)
+def test_every_alert_has_words_of_its_own_in_each_language(name):
+    def titles(alert, language):
+        host = Host(language)
+        return [host.look(line).partition("\n")[0] for line in (f"{alert.name} {alert.example}", "")]
+
+    english, chinese = (titles(ALERTS[name], language) for language in ("en", "zh"))
+    assert [*map(bool, english)] == [True, ALERTS[name].recovery is not None]
+    assert not [text for text in chinese if re.search("[a-z]+ [a-z]+ [a-z]+", text)]
+    others = {text for other in ALERTS.values() if other.name != name for text in titles(other, "en")}
+    assert not others & {*filter(None, english)}
+
+
+def test_missing_writes_go_with_the_return_of_their_host():
+    host, loss = Host(), parse_look("missing-writes a:6379/1 former-primary 1700000000 1700000009")[0]
+    host.look(A_OFF + "failover b:6379 a:6379")
+    assert host.look("node-down a:6379 returning") == ""
+    host.ledger.take_over("TO", [replace(loss, owed=["TO"], host="a")])
+    assert host.ledger.awaits_return("TO")
+    first, second, *_ = host.look("").splitlines()
+    assert first == "shop: recovered. Answering again: a:26379, a:6379"
+    assert re.match(
+        "writes between .*:20 and .*:29 .* may be missing, because a:6379 was the primary", second
+    )
+    assert (host.look(""), host.ledger) == ("", Ledger())
 
 
 def test_a_host_is_back_when_its_last_node_is():
@@ -131,6 +166,6 @@ def test_a_host_that_dies_after_its_server_is_named():
 def test_a_second_loss_does_not_read_like_the_first():
     host, first = Host(), "missing-writes c:6379/20260301-021500\n"
     host.look(first)
-    text = host.look(first + "missing-writes c:6379/20260302-030000")
-    assert "20260302" in text
+    text = host.look(first + "missing-writes c:6379/20260302-030000 rollback 0 1772452800")
+    assert "writes before 03-0" in text
     assert "Still" not in text

@@ -92,7 +92,8 @@ def apply(
 def _text(result: ApplyResult, name: str) -> str:
     failed = [c for c in result.checks if not c.ok]
     if failed:
-        problems = bullets(c.failure for c in failed)
+        cuts = [p.text for p in (result.health.problems if result.health else ()) if p.kind == "network-cut"]
+        problems = bullets(cuts or (c.failure for c in failed))
         return tr(
             "{name} is not ready after {seconds:.1f} s:\n{problems}\nFor details: {status}",
             name=name,
@@ -140,7 +141,11 @@ def _text(result: ApplyResult, name: str) -> str:
 
 
 def _not_set_up(result: ApplyResult, name: str) -> str:
-    titles = {"backups": tr("backups are not set up"), "alerts": tr("alerts are not set up")}
+    titles = {
+        "http_proxy": tr("the HTTP proxy is not set up"),
+        "backups": tr("backups are not set up"),
+        "alerts": tr("alerts are not set up"),
+    }
     failed = {outcome.name for outcome in result.outcomes if outcome.errors}
     texts = [
         tr(

@@ -99,6 +99,8 @@ def plan_text(
     heading = f"{planned.spec.name}: {planned.spec.mode}"
     if not steps and any(f.rule == "plan-silent" for f in planned.problems):
         heading = tr("{deployment}: nothing to do on the nodes that answer", deployment=planned.spec.name)
+    elif not has_work and any(f.rule == "plan-cut" for f in planned.problems):
+        heading += tr(", no steps, but the network is cut")
     elif is_takeover:
         heading += tr(", Redkeep takes over the running servers")
     elif is_new:

@@ -76,7 +76,7 @@ _HOST_PREFIX = "host: "
 
 def _colours(result: Status) -> dict[str, str]:
     colours = {
-        cell: CAUTION if node.link == "up" and not node.current else BAD
+        cell: CAUTION if node.link == "up" and not (node.current or node.fails) else BAD
         for node in result.nodes
         if (cell := _state_cell(node, result.nodes, result.mode))
     }
@@ -243,6 +243,8 @@ def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str) -> str
         return tr("PROBLEM: one of {primaries} primaries", primaries=primaries)
     if node.current:
         return tr("PROBLEM: was replaced") if node.current == "no" else tr("might have been replaced")
+    if node.fails and node.link == "up":
+        return tr("PROBLEM: takes no writes") if node.fails == "writes" else tr("PROBLEM: cannot save")
     if node.link.startswith(_HOST_PREFIX):
         return tr("host cannot be reached")
     if node.role != "replica" or node.link != "up":

@@ -9,13 +9,14 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.memoryuse import LargeKey, MemoryUse, Pattern
 from redkeep.model.sizes import duration, human
+from redkeep.model.troubles import threshold
 from redkeep.model.usage import Connection
 from redkeep.observe.usage.clients import client_groups, is_application, leaking_subscriber
 from redkeep.observe.usage.memory import process_memory
 from redkeep.observe.usage.servertime import categories
 
 #: Warn at this fraction of maxmemory or more. At typical growth, memory is full a few days later.
-NEARLY_FULL = 0.9
+NEARLY_FULL = threshold("memory-low") / 100
 #: An ordinary connection needs about 20 kB.
 _LARGE_CLIENT_BYTES = 512 << 10
 _LARGE_REPLY_BYTES = 100 << 10

@@ -12,12 +12,11 @@ from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
 from redkeep.model.sizes import duration, human
+from redkeep.model.troubles import threshold
 from redkeep.model.usage import Usage
 from redkeep.observe.usage.clients import IDLE_S, ClientGroup, client_groups, is_application, max_clients
 from redkeep.observe.usage.servertime import busy_share, categories, commands_per_second, own_work
 
-#: From this fraction of maxclients, the number of connections is reported.
-_NEAR_LIMIT = 0.8
 #: No pool needs this number of idle connections from one client.
 _HUGE_POOL = 1000
 #: A client with fewer connections is not suspected of leaking them.
@@ -28,7 +27,7 @@ _MIN_LEAK = 100
 def too_many_connections(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, usage in measured(checkup):
         connected, limit = int(usage.now("connected_clients")), max_clients(node)
-        near_limit = connected >= max(10, limit * _NEAR_LIMIT) and limit > 0
+        near_limit = connected >= 10 and 0 < limit * threshold("connections-low") <= connected * 100
         groups = client_groups(node.details.clients) if near_limit or connected >= _MIN_LEAK else []
         leaking = next((g for g in groups if _leaks(g, usage, limit)), None)
         if not near_limit and not leaking:

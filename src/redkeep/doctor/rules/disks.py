@@ -13,9 +13,9 @@ from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human
+from redkeep.model.troubles.fullness import needed_on_disk
 from redkeep.observe.usage.bottlenecks import waits_for_disk
 from redkeep.observe.usage.servertime import busy_share
-from redkeep.planning.budget import MIN_DISK_BYTES
 
 
 @rule("disk-low", "warning", needs=("process",))
@@ -24,13 +24,13 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
         by_disk = by_key((n.disk.id, (n, view, n.disk)) for n, view in host.servers if n.disk and n.persists)
         for servers in by_disk.values():
             _, _, disk = servers[0]
-            needed = sum(view.memory for _, view, _ in servers) + MIN_DISK_BYTES
+            needed = needed_on_disk(disk.size, sum(view.memory for _, view, _ in servers))
             if disk.free < needed:
                 yield FindingDraft(
                     host.name,
                     tr(
-                        "{free} of {size} are free in {folder}; the next snapshots or "
-                        "rewrites of {servers} might need {needed}",
+                        "{free} of {size} are free in {folder}; keep {needed} free for the snapshots and "
+                        "rewrites of {servers}",
                         free=human(disk.free),
                         size=human(disk.size),
                         folder=disk.folder,

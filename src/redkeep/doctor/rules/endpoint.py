@@ -8,7 +8,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rules.health import advised_fix
 from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
-from redkeep.model.health import PROXY_KINDS
+from redkeep.model.troubles import PROXY_KINDS
 
 
 @rule("endpoint-down", "error")

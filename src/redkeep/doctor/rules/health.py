@@ -9,68 +9,11 @@ from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding
-from redkeep.model.health import (
-    PROXY_KINDS,
-    Condition,
-    Kind,
-    Topic,
-)
+from redkeep.model.health import Condition, Topic
+from redkeep.model.troubles import TROUBLES
 
 DEGRADED = "deployment-degraded"
 
-#: A node that is down or cut off fails many conditions. These rules name the cause.
-_NODE_RULES = {
-    *("host-down", "start-failed", "address-changed", "maxclients-reached", "server-refuses", "oom-killed"),
-    *("replication-auth", "replication-broken", "cannot-load", "resync-loop", "wrong-primary", "no-replica"),
-    *("node-failing", "node-stale", "foreign-node", "bus-unreachable", "slots-uncovered", "slots-disputed"),
-    *("certificate-expiring", "data-folder-missing", DEGRADED),
-}
-_FAILOVER_RULES = {
-    *(
-        "failover-blocked",
-        "no-eligible-replica",
-        "quorum-unreachable",
-        "sentinel-ghost",
-        "sentinels-disagree",
-    ),
-    *("sentinel-monitors-replica", "signs-of-intrusion"),
-}
-#: Topic -> the rules that say more about its problems.
-_RULES: dict[Topic, set[str]] = {
-    "writes": {*_NODE_RULES, "memory-full", "persistence-failing"},
-    "failover": _NODE_RULES | _FAILOVER_RULES,
-    "nodes": _NODE_RULES,
-    "backups": {"backup-overdue", "backup-unproven"},
-}
-#: The same for the conditions that have rules of their own.
-_RULES_BY_KIND: dict[Kind, set[str]] = {
-    "memory-low": {"memory-full"},
-    "disk-low": {"disk-low"},
-    "disk-full": {"disk-low"},
-    "certificate-due": {"certificate-expiring", DEGRADED},
-    "certificate-expired": {"certificate-expiring", DEGRADED},
-    "filter-broken": {DEGRADED},
-    "removed-host-runs": {DEGRADED},
-    "migration-stuck": {DEGRADED},
-    "drift": {DEGRADED},
-    "drift-unknown": {DEGRADED},
-    "cannot-start": {DEGRADED},
-    "would-not-start": {DEGRADED},
-    "save-failed": {"persistence-failing"},
-    "replica-lags": {"replication-lag", *_NODE_RULES},
-    "replica-catching-up": {"replication-lag", *_NODE_RULES},
-    "replica-differs": {"replica-differs"},
-    "slots-open": {"slots-open"},
-    "network-cut": set(),
-    "modules-differ": set(),
-    "clear-clients-lost": set(),
-    "clock-wrong": {"clock-skew"},
-    "backup-lost": set(),
-    "backup-store-unseen": set(),
-    "backup-program-missing": set(),
-}
-#: These are errors, like all problems with writes and failover.
-_SERIOUS: tuple[Kind, ...] = ("restore-unfinished", "old-access", "network-cut")
 _WHY: dict[Topic, str] = {
     "writes": tr("Applications cannot write."),
     "failover": tr("A failed primary might not be replaced."),
@@ -88,10 +31,11 @@ def unexplained(
     ``shown`` are those that the deployment file does not suppress. Only they can explain why writes fail.
     """
     for problem in checkup.health.problems if checkup.health else ():
-        if problem.kind in PROXY_KINDS:
+        row = TROUBLES[problem.kind]
+        if row.proxy:
             continue  # endpoint.py reports these
-        rules = _RULES_BY_KIND.get(problem.kind, _RULES.get(problem.topic, set()))
-        serious = problem.topic in ("writes", "failover") or problem.kind in _SERIOUS
+        rules = {*row.rules, *row.explained_by}
+        serious = problem.topic in ("writes", "failover") or row.is_serious
         if problem.cause and problem.cause.kind == "full-sync" and problem.topic != "writes":
             serious = False
         enough = ("error",) if serious else ("error", "warning")
@@ -107,9 +51,9 @@ def unexplained(
             tr_in("topic", problem.topic),
             problem.fact,
             fix,
-            why=_WHY[problem.topic],
+            why=row.why or _WHY[problem.topic],
             severity="error" if serious else "warning",
-            code={"restore-unfinished": "NOPERM", "network-cut": "CUT"}.get(problem.kind, ""),
+            code=row.code,
         )
 
 

@@ -44,10 +44,10 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.sizes import duration
-from redkeep.model.topology import Address, Observed, SentinelEntry
+from redkeep.model.topology import Address, SentinelEntry
 from redkeep.planning.quorum import votes
 from redkeep.planning.recovery import waits_in_cluster
-from redkeep.planning.writewarnings import write_warnings
+from redkeep.planning.writewarnings import refusals
 
 
 @rule("host-down", "error")
@@ -410,10 +410,7 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
             if slots:
                 return tr("stopped for {slots}", slots=slots_text(slots))
     refusing = [
-        node
-        for node, view in checkup.primaries
-        if lacks_replicas(node)
-        or any(w.topic == "writes" for w in write_warnings(Observed({}, {node.name: view})))
+        node for node, view in checkup.primaries if lacks_replicas(node) or any(refusals(node.name, view))
     ]
     return tr("refused by {nodes}", nodes=listed(refusing)) if refusing else tr_in("writes", "working")
 

@@ -23,6 +23,7 @@ from redkeep.model.finding import listed
 from redkeep.model.sizes import duration, human
 from redkeep.model.timeline import deaths
 from redkeep.model.topology import NodeView
+from redkeep.model.troubles.fullness import can_evict, counted_memory, is_memory_low, key_counts
 from redkeep.planning.budget import host_needs, room_for_data
 
 #: At this fraction of maxmemory or more, a server counts as full if it has already refused a write.
@@ -42,14 +43,21 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
     """Eviction is normal for a cache. It is reported only if no key is left to evict, or keys use little of the memory."""
     for node, view in checkup.primaries:
         limit, policy = _maxmemory(node), view.info.get("maxmemory_policy", "")
-        used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
+        used = counted_memory(view.info)
         if not limit or used < limit * NEARLY_FULL:
             continue
-        evicts, ttl_note = policy != "noeviction" and view.keys > 0, ""
+        evicts, ttl_note = view.keys > 0 and not is_memory_low(view.info, limit), ""
         if policy.startswith("volatile-"):
-            databases = [text for name, text in view.info.items() if name.startswith("db")]
-            evicts = any("expires=" in text and "expires=0" not in text for text in databases)
-            ttl_note = tr(". This policy evicts only keys with a TTL, and no key has a TTL")
+            keys, expiring = key_counts(view.info)
+            ttl_note = (
+                tr(
+                    ". This policy evicts only keys with a TTL: {expiring:,} of {keys:,}",
+                    expiring=expiring,
+                    keys=keys,
+                )
+                if expiring
+                else tr(". This policy evicts only keys with a TTL, and no key has a TTL")
+            )
             if evicted := number(view.info.get("evicted_keys")):
                 ttl_note += tr("; {evicted:,} were evicted", evicted=evicted)
         threshold = limit // 2 if evicts else limit // 4
@@ -69,6 +77,7 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         # A full server frees the buffers of refused writes, so it reports a little less than its limit.
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
+        full = full and not (view.keys and can_evict(view.info))
         state = tr("Memory is full") if full else tr("Memory is {share:.0%} full", share=used / limit)
         yield FindingDraft(
             node.name,

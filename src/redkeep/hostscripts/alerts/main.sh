@@ -5,19 +5,15 @@
 # alerts --planned       runs when a command releases the lock: notes the primaries that the command has left
 # alerts --heartbeat     requests the URL of the curl configuration on standard input, and prints the reply
 #
-# A look is a list of lines "KIND SUBJECT VALUE...". Only a change of kinds and subjects is news:
-#   primary SHARD NODE                      no trouble; a change of NODE gives: failover NODE FORMER_NODE
-#   no-writes SHARD NODE STATE              STATE is as in servers.sh
-#   node-down NODE STATE
-#   memory-full SHARD NODE USED LIMIT       in bytes
-#   disk-full HOST FREE SIZE                in bytes
-#   backup-overdue - snapshot|writes TIME   the Unix time of the last one
-#   backup-lost - TIME
-#   missing-writes NODE/ID                  a kept copy
+# A look is a list of lines "ALERT SUBJECT VALUE...". model/troubles/table.py has an example of each, and the thresholds,
+# which come with the settings. Only a change of alerts and subjects is news. These lines are no trouble:
+#   primary SHARD NODE     a change of NODE gives: failover NODE FORMER_NODE
+#   data SHARD BYTES       for look_at_disks
+#   note-...               for the next look
 #
 # The folder WORK is in memory, so that a full disk stops no message. It has these files:
 #   seen      the look that was last passed on; alerts/looked is its copy for the next boot
-#   times     the time of the last look, and that of the first one after a pause
+#   times     the end of the last run, and the time of the first look after a pause
 #   planned   the primaries after the last command
 #   held      since when which news waits for the end of a planned change
 #   loss-seen its time is that of the last look after a lost backup was passed on
@@ -30,9 +26,15 @@ set -u
 
 #include lib/records.sh
 
+#include lib/httpproxy.sh
+
 #include alerts/lines.sh
 
 #include alerts/servers.sh
+
+#include alerts/limits.sh
+
+#include alerts/replicas.sh
 
 #include alerts/host.sh
 
@@ -42,6 +44,8 @@ set -u
 CONFIRM_SECONDS=20
 # After this time without a look, the host was off or frozen.
 PAUSE_SECONDS=150
+# The hosts' looks begin within five seconds of each other, and a record follows its sync within two.
+RETURN_SECONDS=12
 
 # look_at_servers: root does not read what servers reply.
 look_at_servers() {
@@ -58,13 +62,17 @@ look() {
     PAUSE=0
     if [ "$LOOKED" != 0 ] && [ $((NOW - LOOKED)) -gt $PAUSE_SECONDS ]; then PAUSE=$((NOW - LOOKED)) AWAKE=$NOW; fi
     if [ "$NOW" -lt "$AWAKE" ]; then AWAKE=0; fi
+    forget_durations
     LOOK=$(look_at_servers) || exit 1
     LOOK+=$'\n'$(look_at_host "$LOOK")
     if is_migrating; then LOOK=$(grep -E '^(node-down|disk-full) ' <<<"$LOOK"); fi
     NEWS=$(differences "$SEEN" "$LOOK")
 }
 
-heartbeat() { curl -q --config - --silent --fail --location --globoff --max-time 15 --proto '=http,https'; }
+heartbeat() (
+    use_http_proxy "${SELF%/*/*}"
+    exec curl -q --config - --silent --fail --location --globoff --max-time 15 --proto '=http,https'
+)
 
 # A copy of a host must not speak for the deployment (gate/address.sh).
 is_copy() {
@@ -78,7 +86,7 @@ confirm() {
     sleep $((SECONDS < CONFIRM_SECONDS - 5 ? CONFIRM_SECONDS - SECONDS : 5))
     look
     for word in $NEWS; do
-        if [[ $word == primary,* || " $first " == *" $word "* ]]; then return 0; fi
+        if [[ $word == primary,* || $word == missing-writes,* || " $first " == *" $word "* ]]; then return 0; fi
     done
     return 1
 }
@@ -86,7 +94,7 @@ confirm() {
 deliver() {
     local failovers
     failovers=$(failovers "$(expected_primaries)" "$LOOK")
-    if [ -n "$failovers" ] || has_trouble "$NEWS" || [ ! -e "$WORK/done" ]; then
+    if [ -n "$failovers" ] || has_trouble "$NEWS" || [[ ! -e $WORK/done || $LOOK == *note-offers* ]]; then
         rm -f "$WORK/done"
         "$BASE/alerts/python" redkeep.watch.hosts.deliver "$BASE" "$PAUSE" <<<"$LOOK"$'\n'"$failovers" 8>&-
         case $? in
@@ -112,13 +120,18 @@ main() {
     fi
     if [ -e "$WORK/seen" ]; then IFS= read -r -d '' SEEN <"$WORK/seen"; fi
     look
+    # Another host can see this one's replica in sync a moment later. Its message must not miss our record.
+    if [[ $LOOK == *"note-since out-of-sync,$HOST:"* && $LOOK != *$'\n'"out-of-sync $HOST:"* ]]; then
+        sleep $RETURN_SECONDS
+        look
+    fi
     if ! has_trouble "$NEWS" && [ -z "$(failovers "$(expected_primaries)" "$LOOK")" ]; then
         deliver
-    elif ! is_held && confirm && ! is_held; then
+    elif ! is_held && { has_only_records "$NEWS" || confirm; } && ! is_held; then
         deliver
     fi
     if [ -z "$NEWS" ] && [ -e "$WORK/held" ]; then rm "$WORK/held"; fi
-    echo "$NOW $AWAKE" >"$WORK/times"
+    echo "$(now) $AWAKE" >"$WORK/times"
     { printf %s "$SEEN" >"$BASE/alerts/looked"; } 2>/dev/null
     wait
 }
@@ -128,8 +141,9 @@ if [ "${1-}" = --servers ]; then
     IFS= read -r -d '' -u 3 settings
     eval "$settings"
     exec 3<&-
-    SEEN=$2
+    SEEN=$2 NOW=$(now) BASE=${SELF%/*/*}
     ask_servers
+    look_at_records
     exit 0
 fi
 if [ "${1-}" = --heartbeat ]; then
@@ -140,6 +154,7 @@ BASE=${SELF%/*/*}
 if [ ! -e "$BASE/alerts/recipients" ] || [ -e "$BASE/taken-down" ] || is_copy; then exit 0; fi
 # shellcheck source=/dev/null
 . "$BASE/alerts/settings"
+if [ -z "${MEMORY_LOW_BEGINS-}" ]; then exit 0; fi # during an upgrade, the settings can be older than this script
 umask 077
 if [ ! -d "$WORK" ]; then
     mkdir -p "$WORK"

@@ -40,6 +40,15 @@ is_held() {
     [ $((NOW - since)) -lt $HOLD_SECONDS ]
 }
 
+# forget_durations: takes out of SEEN how long states have lasted, if a command or a pause can be their cause.
+forget_durations() {
+    local running='(^|'$'\n'')(note-since|note-syncs [0-9]+ [0-9]+) '
+    if [ "$PAUSE" != 0 ] || { [[ $BASE/operator.lock -nt $WORK/seen ]] && lock_explains; } ||
+        { [[ $SEEN =~ $running ]] && is_changing; }; then
+        SEEN=$(grep -Ev '^note-(since|syncs|offset) ' <<<"$SEEN")
+    fi
+}
+
 # note_planned: a failover in the rest of this minute is then told from those of the command.
 note_planned() {
     if lock_explains; then

@@ -4,5 +4,7 @@
 for bundle in $SYSTEM_CAS; do
     if [ -s "$bundle" ]; then export SSL_CERT_FILE="$bundle" REQUESTS_CA_BUNDLE="$bundle"; fi
 done
+#include lib/httpproxy.sh
+use_http_proxy "${0%/*/*}"
 export PYTHONPATH
 exec "$PYTHON" -P -X utf8 -m "$@"

@@ -5,11 +5,6 @@
 # The arrays have one index for each node. A STATE is: up, stopped (the host refuses the connection), silent, or the code
 # of the node's error, such as LOADING.
 
-# Percent of maxmemory at which the trouble begins (NEARLY_FULL in planning/writewarnings.py), and below which it ends.
-FULL_PERCENT=90 ROOM_PERCENT=85
-# A full server accepts a write now and then. Its outage lasts until it is below this percent of maxmemory.
-WRITABLE_PERCENT=98
-
 # read_state REPLY: sets VALUE to the state that a reply shows.
 read_state() {
     local error=$'\n''(-|AUTH failed: )?(WRONGPASS|NOAUTH|NOPERM|LOADING|BUSY|OOM|MISCONF|NOREPLICAS|CLUSTERDOWN|READONLY|ERR) '
@@ -66,6 +61,7 @@ find_primary() {
             read_number connected_slaves "${ANSWERS[index]}"
             score=$((2 * ${VALUE:-0} + 1))
         fi
+        if [ "$MODE" = sentinel ] && field_is slave_priority 0 "${ANSWERS[index]}"; then BARRED[index]=yes; fi
         if [ "${NAMES[index]}" = "$last" ]; then score=$((score + 1)); fi
         if [ $score -gt $best ]; then
             best=$score KEYS=()
@@ -106,7 +102,7 @@ read_key() {
     done
 }
 
-# find_primaries: in a Cluster. Asks only the servers that are in doubt, and the primaries of this host's shards.
+# find_primaries: in a Cluster. Asks only the servers that are in doubt, and the primaries of followed shards.
 find_primaries() {
     local index line lines healthy=() IFS=$IFS
     if ! read_cluster; then
@@ -128,6 +124,7 @@ find_primaries() {
         for index in "${!NAMES[@]}"; do
             if [[ ${ALIASES[index]} != *"|$NODE_ADDRESS|"* ]]; then continue; fi
             if ! node_is_failing && [ "$NODE_LINK,$NODE_PING_SENT" = connected,0 ]; then healthy[index]=yes; fi
+            if [[ $NODE_FLAGS == *,nofailover,* ]]; then BARRED[index]=yes; fi
             if node_owns_slots; then
                 read_key
                 KEYS[index]=$VALUE
@@ -140,7 +137,7 @@ find_primaries() {
             continue
         elif [ -z "${healthy[index]-}" ] || was_seen node-down "${NAMES[index]}"; then
             begin_query "$index" INFO
-        elif [ -n "${KEYS[index]+yes}" ] && { is_own "${SHARDS[index]}" || was_seen no-writes "${SHARDS[index]}"; }; then
+        elif [ -n "${KEYS[index]+yes}" ] && is_followed "${SHARDS[index]}"; then
             begin_query "$index" INFO
         fi
     done
@@ -149,41 +146,50 @@ find_primaries() {
 
 is_own() { [[ $OWN_SHARDS == *" $1 "* ]]; }
 
-# read_fullness INFO WAS_FULL: sets USED, LIMIT and PERCENT. PERCENT is 0 for a server that evicts keys, or has no limit.
-read_fullness() {
-    PERCENT=0
-    if ! read_number used_memory "$1"; then return 1; fi
-    USED=$VALUE
-    read_number maxmemory "$1"
-    LIMIT=${VALUE:-0}
-    read_field maxmemory_policy "$1"
-    if [[ $LIMIT != 0 && $VALUE != allkeys-* ]] && { [ "$VALUE" = noeviction ] || [ -n "$2" ] || few_keys_expire "$1"; }; then
-        PERCENT=$((USED * 100 / LIMIT))
-    fi
+is_down() { [[ ${STATES[$1]-up} =~ ^(stopped|silent|LOADING)$ ]]; }
+
+# is_followed SHARD: true for a shard of this host, and for one whose trouble this host has reported.
+is_followed() {
+    local index
+    if is_own "$1" || was_seen no-writes "$1"; then return 0; fi
+    for index in "${!NAMES[@]}"; do
+        if [ "${SHARDS[index]}" != "$1" ]; then continue; fi
+        if was_seen node-down "${NAMES[index]}" || was_seen out-of-sync "${NAMES[index]}"; then return 0; fi
+    done
+    return 1
 }
 
-# few_keys_expire INFO: the policies volatile-* evict only keys with a TTL. A few locks or sessions make no room.
-few_keys_expire() {
-    local rest=$1 keys=0 expiring=0
-    while [[ $rest =~ :keys=([0-9]{1,15}),expires=([0-9]{1,15})(.*) ]]; do
-        keys=$((keys + 10#${BASH_REMATCH[1]})) expiring=$((expiring + 10#${BASH_REMATCH[2]})) rest=${BASH_REMATCH[3]}
+# count_subscribers: asks one server, a primary if possible. Sets LOGGED_IN to the number of Sentinels that are logged in
+# to the primary, if that is known. Prints a note if another host has news to pass on (watch/hosts/relay.py).
+count_subscribers() {
+    local index reply sentinels=$'hello\n:?([0-9]{1,9})' offers=$'alerts\n:?[1-9]'
+    LOGGED_IN=
+    for index in "${!KEYS[@]}" "${!STATES[@]}"; do
+        if [ "${SHARDS[index]}" = - ] || [ "${STATES[index]-}" != up ]; then continue; fi
+        reply=$(query "${ADDRESSES[index]}" PUBSUB NUMSUB redkeep:alerts __sentinel__:hello)
+        if [[ $reply =~ $offers ]]; then echo "note-offers - yes"; fi
+        if [[ -n ${KEYS[index]+yes} && $reply =~ $sentinels ]]; then LOGGED_IN=$((10#${BASH_REMATCH[1]})); fi
+        return
     done
-    [ $((expiring * 10)) -lt $keys ]
 }
 
 # judge_primary INDEX INFO: prints the lines of its shard. The line "data SHARD BYTES" is for look_at_disks.
 judge_primary() {
-    local shard=${SHARDS[$1]} node=${NAMES[$1]} state=${STATES[$1]-up} limit=$FULL_PERCENT was_full=
+    local shard=${SHARDS[$1]} node=${NAMES[$1]} state=${STATES[$1]-up}
     echo "primary $shard $node"
-    if was_seen memory-full "$shard"; then limit=$ROOM_PERCENT was_full=yes; fi
-    if ! read_fullness "$2" "$was_full"; then
-        repeat_line memory-full "$shard"
-        repeat_line data "$shard"
-    elif is_own "$shard"; then
-        echo "data $shard $USED"
-        if [ "$PERCENT" -ge $limit ]; then echo "memory-full $shard $node $USED $LIMIT"; fi
+    if is_own "$shard"; then
+        judge_limits "$shard" "$node" "$2"
+        if read_number used_memory "$2"; then echo "data $shard $VALUE"; else repeat_line data "$shard"; fi
     fi
-    if [ "$PERCENT" -ge $WRITABLE_PERCENT ] && was_seen no-writes "$shard" && [[ $VALUE == *' OOM' ]]; then state=OOM; fi
+    if field_is role master "$2" && is_followed "$shard"; then
+        judge_replicas "$1" "$2"
+        if is_own "$shard"; then judge_failover "$1"; fi
+    else
+        repeat_replicas "$shard"
+    fi
+    if was_seen no-writes "$shard" && [[ $VALUE == *' OOM' ]] && read_fullness "$2" yes; then
+        if [ "$PERCENT" -ge "$MEMORY_FULL_ENDS" ]; then state=OOM; fi
+    fi
     if [ "$state" != up ]; then echo "no-writes $shard $node $state"; fi
 }
 
@@ -192,7 +198,7 @@ ask_servers() {
     local word index infos=()
     set -f
     # KEYS has the number of a key for the test write of each primary.
-    NAMES=() SHARDS=() ADDRESSES=() ALIASES=() STATES=() ANSWERS=() ASKED=() KEYS=() OWN_SHARDS=' '
+    NAMES=() SHARDS=() ADDRESSES=() ALIASES=() STATES=() ANSWERS=() ASKED=() KEYS=() BARRED=() OWN_SHARDS=' '
     # shellcheck disable=SC2206 # numbers
     PROBES=($PROBE_KEYS)
     TLS_OPTIONS=(${TLS_CA:+--tls --cacert "$TLS_CA"})
@@ -205,8 +211,9 @@ ask_servers() {
     done
     if [ "$MODE" = cluster ]; then find_primaries; else find_primary; fi
     for index in "${!STATES[@]}"; do
-        case ${STATES[index]} in stopped | silent | LOADING) echo "node-down ${NAMES[index]} ${STATES[index]}" ;; esac
+        if is_down "$index"; then echo "node-down ${NAMES[index]} ${STATES[index]}"; fi
     done
+    count_subscribers
     for index in "${!KEYS[@]}"; do
         infos[index]=${ANSWERS[index]-}
         if [ "${STATES[index]-up}" = up ] && [ -n "${KEYS[index]}" ]; then

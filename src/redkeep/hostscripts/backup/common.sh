@@ -57,6 +57,7 @@ store() {
     local status
     (
         if [ -n "${STAGE-}" ]; then note_progress "$STAGE" "$STAGE_BYTES" $BASHPID; fi
+        use_http_proxy "$BASE"
         exec "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" ${STORE_LIMITS-}
     ) 2>"$TEMP/store.log"
     status=$?
@@ -75,7 +76,20 @@ store_error() {
     sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log" |
         sed 's/.*\(PublicEndpointForbidden\).*/\1: in backup.to, use the endpoint oss-REGION-internal.aliyuncs.com/'
 }
-store_failed() { record_failure "error from the backup store: $(store_error)"; }
+store_failed() {
+    local error brief
+    error=$(store_error)
+    # shellcheck disable=SC2001
+    brief=$(echo "$error" | sed 's/.*\(StatusCode: 40[13]\),.*, api error /\1, /')
+    case $error in
+        *InvalidAccessKey* | *SignatureDoesNotMatch* | *'StatusCode: 401'*)
+            record_failure "the backup store refuses the access key: $brief"
+            ;;
+        *RequestTimeTooSkewed*) record_failure "error from the backup store: $brief" ;;
+        *'StatusCode: 403'*) record_failure "the backup store refuses the access key, or it lacks rights: $brief" ;;
+        *) record_failure "error from the backup store: $error" ;;
+    esac
+}
 
 # store_file FILE PATH: stores a small file. Unlike rcat, copyto keeps the previous contents if the store is full.
 store_file() { store copyto --ignore-times "$1" "backup:$2" && sync_stored "$2"; }
@@ -101,7 +115,10 @@ upload() {
 uploaded_bytes() { sed -n 's/^\([0-9]*\) byte.*/\1/p' "$TEMP/dd.log"; }
 
 # discard PATH: deletes a useless file if the store allows it. Keeps the log of the previous command.
-discard() { "$RCLONE" --config /dev/null --retries 1 --low-level-retries 1 --contimeout 10s deletefile "backup:$1" 2>/dev/null || true; }
+discard() (
+    use_http_proxy "$BASE"
+    "$RCLONE" --config /dev/null --retries 1 --low-level-retries 1 --contimeout 10s deletefile "backup:$1" 2>/dev/null || true
+)
 
 # Prints the folder for temporary files. If its disk is full, that is a folder in memory.
 folder_with_room() {

@@ -40,6 +40,7 @@ umask 077
 #include lib/datadisk.sh
 
 #include lib/records.sh
+#include lib/httpproxy.sh
 #include lib/timedout.sh
 
 #include aof/layout.sh

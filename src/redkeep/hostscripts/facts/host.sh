@@ -67,7 +67,15 @@ echo @firewall; if [ "$TABLE" ] && { [ -e "$BASE/firewall.nft" ] || [ -e "$BASE/
 fi
 # The disk that has the servers' data, or will have it.
 echo @disk; for d in "$BASE"/[0-9]*/data/ "${DATA_DIR:-$BASE}"; do [ ! -e "$d" ] || break; done
-while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done; df -Pk "$d"
+while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done
+if [ -d "$BASE" ]; then df -Pk "$BASE" "$d"; else df -Pk "$d"; fi
+# The last look of the alerts (work_folder in planning/hostfiles/alerts.py), unless a command or five minutes came after it.
+echo @look; for f in "/run/redkeep-$NAME-alerts/seen" "$BASE/alerts/work/seen"; do
+    # shellcheck disable=SC3013
+    if [ -s "$f" ] && ! [ "$BASE/$OPERATOR_LOCK" -nt "$f" ]; then
+        look=$(grep -sv -e '^note-' -e '^primary ' -e '^data ' -e '^$' "$f") && changed_within 300 "$f" && echo "$look"
+    fi
+done
 #include facts/datadisk.sh
 
 eval "set -- $FILES"

@@ -9,7 +9,7 @@ while IFS= read -r line && [ "$line" ]; do
 done
 cd / || exit
 as=
-if [ "$SERVER_USER" ]; then
+if [ "$SERVER_USER" ] && [ "$(id -u)" = 0 ]; then
     # A new host does not have the servers' user yet.
     as="setpriv --reuid=$(id -u "$SERVER_USER" || echo 65534) --regid=$(id -g "$SERVER_USER" || echo 65534) --clear-groups"
     # shellcheck disable=SC3045 # dash, bash and BusyBox have these options

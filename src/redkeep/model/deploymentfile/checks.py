@@ -36,6 +36,12 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield Problem(
             ("settings", "unixsocket"), tr("several servers on one host cannot share one socket"), hint
         )
+    for name in {*(spec.http_proxy.hosts if spec.http_proxy else ())} - {host.name for host in spec.hosts}:
+        yield Problem(
+            ("http_proxy", "hosts"),
+            tr("{name} is not one of the hosts", name=name),
+            tr("correct or remove it in the deployment file"),
+        )
     if "save" in spec.settings and not spec.rdb:
         yield Problem(
             ("settings", "save"),

@@ -17,6 +17,7 @@ from redkeep.model.deploymentfile.affects import ALL_HOSTS, EACH_HOST, MEMBERS, 
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.endpoint import EndpointSpec
 from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Name, SpecModel
+from redkeep.model.deploymentfile.httpproxy import HttpProxySpec
 from redkeep.model.deploymentfile.modules import ModuleSpec
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine
@@ -183,6 +184,9 @@ class Spec(SpecModel):
     )
     alerts: Annotated[AlertsSpec | None, OPERATOR] = Field(
         default=None, description="Where redkeep watch sends messages when clients cannot write."
+    )
+    http_proxy: Annotated[HttpProxySpec | None, EACH_HOST] = Field(
+        default=None, description="The HTTP proxy through which the hosts send alerts and store backups."
     )
     settings: Annotated[
         Mapping[str, str],

@@ -14,11 +14,11 @@ from redkeep.model.health import (
     to_repair,
 )
 from redkeep.model.sizes import duration
+from redkeep.model.troubles import limit_of
 
-#: The timer starts the first backup within five minutes. Taking and verifying a large snapshot can need the rest.
-_FIRST_BACKUP_S = 3600
-#: New writes are backed up every minute. The limit is higher, because a large snapshot can delay that backup.
-_MAX_WRITES_AGE_S = 600
+_INTERVALS = limit_of("backup-overdue", "intervals")
+_FIRST_BACKUP_S = limit_of("backup-overdue", "first_s")
+_MAX_WRITES_AGE_S = limit_of("backup-overdue", "writes_s")
 #: Backed-up writes are verified when the next snapshot is taken, once a day.
 _MAX_UNVERIFIED_S = 3 * 86400
 #: Each host looks every five minutes, except while it takes a snapshot, which can need as long as the first one.
@@ -128,10 +128,12 @@ def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
         age = now - times.snapshot
         return (
             tr("the newest verified backup is {age} old; {required}", age=duration(age), required=required)
-            if age >= 2 * interval
+            if age >= _INTERVALS * interval
             else ""
         )
-    if times.scheduled_since is not None and now - times.scheduled_since < min(2 * interval, _FIRST_BACKUP_S):
+    if times.scheduled_since is not None and now - times.scheduled_since < min(
+        _INTERVALS * interval, _FIRST_BACKUP_S
+    ):
         return ""
     if not times.snapshot_known:
         return tr("no host that answers has a record of a verified backup; {required}", required=required)

@@ -8,8 +8,9 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import ANY_KEY, Missed
 from redkeep.model.finding import listed
-from redkeep.model.health import Advice, Condition, Kind
+from redkeep.model.health import Advice, Condition
 from redkeep.model.topology import Observed
+from redkeep.model.troubles import Kind
 
 
 def behind_conditions(behind: Mapping[str, Missed], observed: Observed) -> Iterator[Condition]:

@@ -16,7 +16,7 @@ from redkeep.model.health import (
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.differing import differing_replicas, open_slots
-from redkeep.planning.writewarnings import failed_saves, server_warnings
+from redkeep.planning.writewarnings import failed_saves, refusals
 
 #: A replica reports its offset every second. This is the default of ``min-replicas-max-lag``.
 MAX_SILENCE_S = 10
@@ -29,9 +29,7 @@ def data_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]
         for node, view in servers
         if failed_saves(view)
         # A primary that refuses writes for this reason is reported already.
-        and not (
-            view.role == "primary" and any(w.topic == "writes" for w in server_warnings(node.name, view))
-        )
+        and not (view.role == "primary" and any(refusals(node.name, view)))
     )
     if failing:
         fact = tr("{nodes}: the last save to the disk has failed", nodes=listed(sorted(failing)))

@@ -10,8 +10,8 @@ from redkeep.model.finding import listed
 from redkeep.model.health import (
     Advice,
     Condition,
-    Kind,
 )
+from redkeep.model.troubles import Kind
 from redkeep.planning.derive import State
 from redkeep.planning.health.nodes import COST_OF_LOST
 from redkeep.planning.health.replaced import replacement

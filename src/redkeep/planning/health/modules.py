@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import Advice, Condition, Kind, to_repair
+from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
+from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
 from redkeep.planning.identity import stored_modules
 from redkeep.planning.modules.files import file_problems

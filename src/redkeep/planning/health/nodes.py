@@ -8,11 +8,12 @@ from dataclasses import replace
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import by_key, listed
-from redkeep.model.health import Advice, Answer, Condition, Kind, for_the_fix, to_repair
+from redkeep.model.health import Advice, Answer, Condition, for_the_fix, to_repair
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import Transfer
+from redkeep.model.troubles import Kind
 from redkeep.planning.clientlimit import describe_top_client
 from redkeep.planning.datadisk import missing_disk, missing_disk_problem
 from redkeep.planning.desired import Desired, DesiredNode

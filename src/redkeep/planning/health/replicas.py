@@ -14,10 +14,11 @@ from redkeep.model.health import (
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.model.transfer import Transfer, sync_transfer
+from redkeep.model.troubles import limit_of
 from redkeep.planning.desired import Desired
+from redkeep.planning.health.limits import is_reported
 
-#: A replica is behind if it needs longer than this for the writes that its primary has now.
-MAX_BEHIND_S = 4.0
+MAX_BEHIND_S = limit_of("replica-lags", "behind_s")
 
 
 def full_syncs(desired: Desired, observed: Observed) -> dict[str, Transfer]:
@@ -50,6 +51,14 @@ def sync_conditions(syncs: Mapping[str, Transfer]) -> Iterator[Condition]:
         yield Condition(
             "nodes", title, "no", "full-sync", fact, advice, by_hand=True, stops=stops, progress=transfer
         )
+
+
+def loop_conditions(observed: Observed) -> Iterator[Condition]:
+    """Between two full syncs, a replica looks healthy. Only the hosts' looks have counted the syncs."""
+    for name, view in observed.views.items():
+        if view.role == "primary" and is_reported(observed, "resync-loop", name):
+            fact = tr("the replicas of {node} copy all its data again and again", node=name)
+            yield Condition("nodes", tr("replicas stay in sync"), "no", "resync-loop", fact, (for_the_fix(),))
 
 
 def lag_condition(name: str, behind: int, gain_per_second: float) -> Condition:

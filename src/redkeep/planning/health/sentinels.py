@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.health import Advice, Condition, Kind, for_the_fix, to_repair
+from redkeep.model.health import Advice, Condition, for_the_fix, to_repair
 from redkeep.model.topology import Observed, SentinelEntry
+from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import failover_conditions, refusing_peers

@@ -1,17 +1,19 @@
-"""Whether all keys can be written, and whether something will soon stop that."""
+"""Whether all keys can be written."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from redkeep.errors import ReplyError, WireError
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.health import Advice, Condition, Kind, for_the_fix
+from redkeep.model.health import Advice, Condition, for_the_fix
 from redkeep.model.topology import NodeView, Observed
+from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
 from redkeep.planning.switchover import is_writable
-from redkeep.planning.writewarnings import ACCEPTS_WRITES, server_warnings, write_warnings
+from redkeep.planning.writewarnings import ACCEPTS_WRITES, refusals
 
 _MIN_REPLICAS = "min-replicas-to-write"
 #: Error of a test write -> the kind of problem.
@@ -42,8 +44,7 @@ def write_conditions(
     for name, error in test_writes.items():
         # The server's own figures say more than its error, and a full server can still accept a tiny write.
         view, code = observed.views[name], error.code if isinstance(error, ReplyError) else ""
-        warnings = server_warnings(name, view, answers_oom=code == "OOM")
-        if refusal := next((w for w in warnings if w.topic == "writes"), None):
+        if refusal := next(refusals(name, view, answers_oom=code == "OOM"), None):
             yield refusal
             continue
         fact, advice = _too_few_replicas(desired, name, view) if code == "NOREPLICAS" else ("", for_the_fix())
@@ -52,7 +53,8 @@ def write_conditions(
         elif not fact and error:
             fact = tr("{name} does not complete a write ({reason})", name=name, reason=error.what)
             advice = Advice(tr("If CLIENT PAUSE is the cause"), Run("cli", name, "CLIENT", "UNPAUSE"))
-        yield Condition.unless(fact, "writes", ACCEPTS_WRITES, _KINDS.get(code, "writes-refused"), advice)
+        kind = _KINDS.get(code, "writes-refused")
+        yield replace(Condition.unless(fact, "writes", ACCEPTS_WRITES, kind, advice), node=name)
 
 
 def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, Advice]:
@@ -70,9 +72,3 @@ def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str,
     if desired.node(name).settings.get(_MIN_REPLICAS, "0") != needed:
         return problem, Advice(tr("To restore {setting}", setting=_MIN_REPLICAS), Run("apply"))
     return problem, for_the_fix()
-
-
-def limit_conditions(observed: Observed, known: Iterable[Condition] = ()) -> Iterator[Condition]:
-    """Yields a failing condition for each limit that is near, unless ``known`` says that it is reached."""
-    full = {c.node for c in known if c.kind == "memory-full" and c.node}
-    yield from (w for w in write_warnings(observed) if w.topic != "writes" and w.node not in full)

@@ -149,8 +149,10 @@ _SENTINEL_ON_SERVER_RULES = (
 _WATCH_RULES = (
     "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
 )
-#: With these, hosts tell each other what they have sent (``watch/hosts/marks.py``). The user cannot run a script.
-_MARK_RULES = " +script|load +script|exists"
+#: With these, hosts tell each other what they have sent (``watch/hosts/marks.py``), and what they want sent
+#: (``relay.py``). The user can neither run a script nor publish.
+_MARK_RULES = " +script|load +script|exists +subscribe +pubsub|channels +pubsub|numsub"
+RELAY_CHANNEL = "redkeep:alerts"
 #: The prefix of the keys that the user ``watch`` may use for its test writes.
 PROBE = "redkeep:probe"
 
@@ -203,7 +205,11 @@ def server_users(
         replication,
         user(SENTINEL, sentinel_rules, channels="&*"),
         user(GATE, gate_rules),
-        user(WATCH, _WATCH_RULES + _MARK_RULES * hosts_alert, keys=f"~{PROBE}*"),
+        user(
+            WATCH, _WATCH_RULES + _MARK_RULES, keys=f"~{PROBE}*", channels=f"resetchannels &{RELAY_CHANNEL}*"
+        )
+        if hosts_alert
+        else user(WATCH, _WATCH_RULES, keys=f"~{PROBE}*"),
     )
 
 

@@ -13,6 +13,7 @@ from functools import cache
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, key_slot
+from redkeep.model.troubles import shell_limits
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import PROBE, WATCH
 from redkeep.planning.hostfiles.gate import shell_variables
@@ -64,6 +65,7 @@ def alerts_settings(settings: LookSettings, host: str) -> str:
             "SERVICE_USER": layout.user,
             "BACKUP_EVERY": (settings.systemd and spec.backup and spec.backup.every) or 0,
             "WORK": work_folder(layout, systemd=settings.systemd),
+            **shell_limits(),
         }
     )
 

@@ -133,6 +133,8 @@ class Layout(Value):
     alerts_failing = _Path("{base}/alerts/failing")
     alerts_service = _Path("redkeep-{name}-alerts.service")
     alerts_service_file = _Path("/etc/systemd/system/redkeep-{name}-alerts.service")
+    #: The variables of the key ``http_proxy``, readable only by root.
+    http_proxy = _Path("{base}/http-proxy")
     supervise = _Path("{base}/bin/supervise")
     ca = _Path("{base}/tls/ca.crt")
     certificate = _Path("{base}/tls/node.crt")

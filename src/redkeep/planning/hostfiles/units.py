@@ -157,7 +157,7 @@ OOMScoreAdjust=-500
 ProtectHome={"false" if system.has_data_in("/home/", "/root/") else "true"}
 PrivateTmp={"false" if system.has_data_in("/tmp/", "/var/tmp/") else "true"}
 PrivateDevices=true
-{_OLD_SANDBOX if system.is_old else _sandbox(paths)}
+{_OLD_SANDBOX if system.is_old else _SANDBOX.format(data=paths.data)}
 [Install]
 WantedBy=multi-user.target
 """
@@ -174,11 +174,10 @@ CapabilityBoundingSet=
 """
 
 
-def _sandbox(paths: NodePaths) -> str:
-    return f"""\
+_SANDBOX = f"""\
 NoNewPrivileges=true
 ProtectSystem=strict
-ReadWritePaths={paths.data}
+ReadWritePaths={{data}}
 ProtectKernelTunables=true
 ProtectKernelModules=true
 ProtectControlGroups=true
@@ -199,6 +198,16 @@ SystemCallArchitectures=native
 SystemCallFilter=~{DENIED_CALLS}
 SystemCallErrorNumber=EPERM
 """
+
+
+def trial_sandbox(user: str, program: str) -> list[str]:
+    """Returns the properties of a server's unit for a trial server, which has no data folder."""
+    # On a new host, a trial runs as nobody, whose IPC objects are not ours. Its program can be a temporary copy.
+    lines = [
+        line for line in _SANDBOX.splitlines() if not line.startswith(("#", "ReadWritePaths", "RemoveIPC"))
+    ]
+    lines += ["PrivateTmp=true"] * (not program.startswith(("/tmp/", "/var/tmp/")))
+    return [f"User={user}", f"LimitNOFILE={OPEN_FILES}", "ProtectHome=true", "PrivateDevices=true", *lines]
 
 
 def keep_units(

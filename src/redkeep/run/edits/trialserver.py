@@ -1,21 +1,24 @@
 """A trial server: an empty server that runs on a host for a moment.
 
-It listens on loopback with a password of its own, and writes no file. So ``plan`` can use it too.
+It runs in the sandbox of a server's unit. It listens on loopback with a password of its own, and writes no file.
+So ``plan`` can use it too.
 """
 
 from __future__ import annotations
 
 import re
 import secrets
+import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 
 from redkeep.errors import EngineError, WireError
+from redkeep.hosts.asunit import as_unit
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.engine import Installed
 from redkeep.planning.hostfiles.managedconf import config_lines
-from redkeep.planning.hostfiles.units import OPEN_FILES
+from redkeep.planning.hostfiles.units import OPEN_FILES, trial_sandbox
 from redkeep.run.fleet import Fleet
 from redkeep.run.waiting import wait_for
 from redkeep.tasks import in_background
@@ -70,6 +73,11 @@ async def trial_server(
         + (_MODULES_KB if modules else 0)
         + _THREAD_KB * (min(int(threads), _MAX_THREADS) if threads.isdecimal() else 0),
     )
+    if fleet.systemd and (user := fleet.layout.user):
+        # Where the sandbox cannot be had, the script changes its user itself.
+        exists = await fleet.hosts[host].run(shlex.join(["id", "-u", user]), check=False)
+        sandbox = trial_sandbox(user if exists.ok else "nobody", program.server)
+        script = shlex.join(as_unit(["sh", "-c", script], seconds=90, properties=sandbox))
     command = await fleet.hosts[host].start(script)
     log: list[str] = []
 

@@ -27,7 +27,6 @@ from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.topology import Observed
 from redkeep.model.transfer import RateMeter, Transfer
 from redkeep.model.values import Value
-from redkeep.observe.reachability import probe
 from redkeep.planning import restore
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
@@ -35,9 +34,10 @@ from redkeep.planning.health.backups import backup_conditions, last_backup_condi
 from redkeep.planning.health.behind import behind_conditions
 from redkeep.planning.health.clearclients import clear_client_conditions
 from redkeep.planning.health.clocks import clock_conditions
-from redkeep.planning.health.cuts import sides, with_cut
+from redkeep.planning.health.cuts import with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
 from redkeep.planning.health.hosts import backup_setup_condition, host_conditions, open_port_conditions
+from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.machines import machine_conditions
 from redkeep.planning.health.modules import module_conditions
 from redkeep.planning.health.nodes import (
@@ -47,26 +47,26 @@ from redkeep.planning.health.nodes import (
     promotion_conditions,
 )
 from redkeep.planning.health.replaced import replacement
-from redkeep.planning.health.replicas import full_syncs
+from redkeep.planning.health.replicas import full_syncs, loop_conditions
 from redkeep.planning.health.sentinels import (
     lacking_command_conditions,
     renamed_command_conditions,
     sentinel_conditions,
 )
-from redkeep.planning.health.writes import limit_conditions, write_conditions
+from redkeep.planning.health.writes import write_conditions
 from redkeep.planning.hostfiles.acl import CLOSED, CLOSED_MARK
 from redkeep.planning.identity import identities
 from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.migration.texts import status_of
 from redkeep.planning.nextstart import next_start_conditions
 from redkeep.planning.ownprogram import own_program_conditions
-from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.run.fleet import Fleet
 from redkeep.run.health.applied import as_applied, is_comparable
 from redkeep.run.health.backuptimes import backup_times
 from redkeep.run.health.certificates import certificate_conditions
 from redkeep.run.health.loadfailures import recovery_conditions
+from redkeep.run.health.networkcut import sides_of
 from redkeep.run.health.nodeprobes import Probes, probe_nodes
 from redkeep.run.health.postponed import Postponing, ask_door
 from redkeep.run.health.proxies import proxy_conditions
@@ -136,6 +136,7 @@ async def assess(
         *own_program_conditions(state),
         *module_conditions(state.desired, state.observed, is_changing=is_changing),
         *limit_conditions(state.observed, conditions),
+        *(() if is_changing else loop_conditions(state.observed)),
         *certificate_conditions(state.desired, state.observed),
     ]
     if is_comparable(deployment):
@@ -161,7 +162,7 @@ async def assess(
     conditions += _change_conditions(deployment, state, migration)
     if (
         all(c.answer == "yes" for c in of_machines)
-        and len(parts := await _sides(fleet, state, conditions)) > 1
+        and len(parts := await sides_of(fleet, state, conditions)) > 1
     ):
         conditions = with_cut(state.desired, state.observed, conditions, parts)
     door = ask_door(*edited, facts, repairs=repairs)
@@ -174,21 +175,6 @@ async def assess(
         hosts_edited=not door.absent and _hosts_edited(*edited),
     )
     return Assessment(health, backup, migration, door, frozenset(lagging), running_backups)
-
-
-async def _sides(fleet: Fleet, state: State, conditions: list[Condition]) -> list[list[str]]:
-    """Lets the hosts connect to each other, if nodes report trouble that no stopped node or firewall explains."""
-    desired, observed = state.desired, state.observed
-    if (
-        all(c.answer == "yes" for c in conditions if c.topic in ("nodes", "failover"))
-        or any(node.host in observed.facts and node.name not in observed.views for node in desired.nodes)
-        or any(facts.firewall_fault == "changed" for facts in observed.facts.values())
-        or any(c.answer != "yes" for c in open_port_conditions(desired, observed))
-    ):
-        return []
-    wanted = wanted_probes(desired.spec, state.placement, state.addresses)
-    between = [p for p in wanted if p.source != p.target and {p.source, p.target} <= observed.facts.keys()]
-    return sides(await probe(fleet.reachable_hosts, between))
 
 
 def _hosts_edited(deployment: Session, state: State) -> bool:

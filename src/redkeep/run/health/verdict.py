@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from redkeep.model.advice import Run
 from redkeep.model.health import Condition, Health
-from redkeep.run.health.causes import ORDER, by_cause
+from redkeep.model.troubles import TROUBLES
+from redkeep.run.health.causes import by_cause
 from redkeep.run.health.postponed import Postponing
 
 _ONLY_LOOK = ("check", "status", "plan", "explain")
@@ -26,7 +27,7 @@ def verdict(
     problems = Health(ordered).problems
     if is_locked:
         return Health(ordered, migrating)
-    may_apply = may_apply and not any(ORDER[p.kind].bars_apply for p in problems)
+    may_apply = may_apply and not any(TROUBLES[p.kind].bars_apply for p in problems)
     for problem in _deciding(problems):
         run = problem.run
         if problem.by_hand or not isinstance(run, Run) or run.command in _ONLY_LOOK:

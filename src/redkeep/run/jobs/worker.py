@@ -20,6 +20,7 @@ import importlib
 import json
 import os
 import signal
+import subprocess
 import time
 import traceback
 from collections.abc import Iterator
@@ -116,6 +117,11 @@ def _locked(path: str, holder: str) -> Iterator[None]:
         finally:
             os.utime(path)
             os.close(_LOCK_DESCRIPTOR)
+            file.close()
+            # The roles as they are now are no news, but a later failover is.
+            with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+                alerts = Path(path).with_name("bin") / "alerts"
+                subprocess.run([alerts, "--planned"], capture_output=True, timeout=60, check=False)
 
 
 async def _call(call: dict[str, Any], context: JobContext) -> Any:

@@ -58,6 +58,8 @@ _FATAL = (
     *("FATAL", "Can't open", "Bad directive", "# Fatal", "Failed listening on port", "because of ACL errors"),
     *("aborting now", "Aborting now", "server aborting"),
 )
+#: Before Redis 7.2, each start logs these as warnings.
+_HARMLESS = ("Configuration loaded", "Server initialized", "just started")
 
 
 class Exited(EngineError):
@@ -241,7 +243,9 @@ async def _start_blocker(
     # The gate quotes the errors of earlier starts.
     fatal = [line for line in lines if "gate: " not in line and any(word in line for word in _FATAL)]
     if not fatal and old_lines is not None and any(_EXITED in line for line in lines):
-        fatal = [line for line in lines if " # " in line] or [line for line in lines if _EXITED in line]
+        warnings = [line for line in lines if " # " in line and not any(word in line for word in _HARMLESS)]
+        fatal = [line for line in lines if "crashed by signal" in line] or warnings
+        fatal = fatal or [line for line in lines if _EXITED in line]
     if fatal:
         rejected = None if " # " in fatal[-1] else rejected_setting(tail.rpartition("FATAL CONFIG")[2])
         reason = ": ".join(rejected) if rejected else fatal[-1].rpartition(" # ")[2].strip()

@@ -238,7 +238,7 @@ def remove_timers_script(layout: Layout) -> str:
         f"{remove_alerts_script(layout, systemd=True)}; "
         f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
         f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit}; "
-        f"rm -f {layout.keep_timer_file} {layout.keep_service_file} "
+        f"rm -f {layout.http_proxy} {layout.keep_timer_file} {layout.keep_service_file} "
         f"/etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
     )
 

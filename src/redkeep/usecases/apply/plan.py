@@ -49,7 +49,9 @@ from redkeep.planning.synccost import plan_bytes
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.traffic import monthly_bytes
 from redkeep.planning.upgrade import suggested_restarts
+from redkeep.planning.verificationtraffic import verification_note
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
+from redkeep.run.health.networkcut import cut_of
 from redkeep.run.leftout import leave_out_missing
 from redkeep.run.migration.observing import facts_in
 from redkeep.run.migration.storing import stored_migration
@@ -230,6 +232,10 @@ async def plan(
         require_proxies_for(deployment, state, report.plan)
         problems = [lack.finding for lack in await lacks(deployment, state, report.plan)]
         problems += [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
+        if cut := not report.is_new and await cut_of(deployment.fleet, state):
+            why = tr("apply cannot end a cut, and fails while it lasts")
+            fix = cut.advice[0].action
+            problems.append(Finding("plan-cut", "warning", tr("network"), cut.fact, why, fix))
         problems += risk_findings(deployment, state, report.plan)
         problems += missing_findings(await gather_secrets(services, deployment, state))
         data = await store.lines(deployment, state, report.plan) if store else ()
@@ -296,12 +302,15 @@ def plan_report(
     roles = roles_after_plan(state, steps) or None
     migration = stored_migration(deployment)
     restore, _ = restore_status(deployment.unfinished, observed)
+    limit = memory_limit(spec, state.placement, observed.facts, running_limit(spec, observed))
+    notes = plan_notes(deployment, state, steps, hosts_with_old_servers, existing=existing)
+    is_due = not (existing and steps) or deployment.edit.touches("backup")
     return PlanReport(
         spec=spec,
         plan=steps,
         left_out=state.request.left_out,
         backs_up_writes=deployment.systemd and spec.backs_up_writes(state.expected_engine),
-        memory_limit=memory_limit(spec, state.placement, observed.facts, running_limit(spec, observed)),
+        memory_limit=limit,
         pending=tuple(pending_work(deployment, state, steps, hosts_with_old_servers)),
         survives=failure_outcomes(with_network_zones(spec, observed.hosts), state.placement, roles),
         firewall_rules=security_group_rules(desired.spec, state.placement, state.addresses),
@@ -309,9 +318,7 @@ def plan_report(
         tls=f"{'on' if (state.tls.goal if state.tls.stage else state.tls.on) else 'off'}: {state.tls.why}",
         clear_text=state.tls.clear_text,
         detected_addresses=tuple(state.addresses.notes),
-        notes=tuple(
-            filter(None, plan_notes(deployment, state, steps, hosts_with_old_servers, existing=existing))
-        ),
+        notes=tuple(filter(None, [*notes, verification_note(spec, observed, limit) if is_due else ""])),
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
             # These hints would take a host that was not contacted for one that is down.

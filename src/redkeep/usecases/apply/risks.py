@@ -11,6 +11,7 @@ from redkeep.model.events import Approval, ApprovalKind, Approve
 from redkeep.model.finding import Finding, Severity
 from redkeep.model.plan import Plan
 from redkeep.model.risks import RiskName
+from redkeep.model.timing import MIN_SENTINEL_MS
 from redkeep.planning.capacity import eviction_risk, memory_overflows
 from redkeep.planning.derive import State
 from redkeep.planning.placing.survival import placement_risk
@@ -27,6 +28,7 @@ def risk_findings(deployment: Session, state: State, plan: Plan) -> Iterator[Fin
         ("engine-flaw", "plan-engine-risk", tr("engine"), flaw_risk(deployment, state)),
         ("mixed-versions", "plan-engine-risk", tr("engine"), mixed_versions_risk(deployment, state)),
         ("eviction", "plan-eviction", "maxmemory", evictions),
+        ("hasty-failover", "plan-hasty-failover", "failover", _hasty_failover_risk(deployment, state)),
         ("older-file", "plan-older-file", str(deployment.file), older_file_risk(deployment, state)),
     ]
     for name, rule, subject, risk in risks:
@@ -40,6 +42,7 @@ async def confirm_risks(deployment: Session, state: State, approve: Approve) -> 
     spec = deployment.spec
     await confirm_risk(approve, spec, "older-file", older_file_risk(deployment, state))
     await confirm_risk(approve, spec, "one-host", placement_risk(spec, state.placement))
+    await confirm_risk(approve, spec, "hasty-failover", _hasty_failover_risk(deployment, state))
     await confirm_risk(approve, spec, "engine-flaw", flaw_risk(deployment, state))
     await confirm_risk(
         approve, spec, "eviction", eviction_risk(memory_overflows(state.desired, state.observed))
@@ -47,6 +50,24 @@ async def confirm_risks(deployment: Session, state: State, approve: Approve) -> 
     if state.tls.clear_text and not state.observed.adopted:  # an adopted deployment already used clear text
         text = tr("this traffic goes in clear text over public addresses: ") + "; ".join(state.tls.clear_text)
         await confirm_risk(approve, spec, "clear-text", RefusedError(text))
+
+
+def _hasty_failover_risk(deployment: Session, state: State) -> RefusedError | None:
+    """A value that the Sentinels have already holds up no other change."""
+    spec = deployment.spec
+    has_run = any(facts.started_folders for facts in state.observed.facts.values())
+    is_new = not (has_run or state.observed.adopted) or deployment.edit.touches("failover", "mode")
+    if not (is_new and spec.mode == "sentinel" and spec.timing.detection_ms < MIN_SENTINEL_MS):
+        return None
+    return RefusedError(
+        tr(
+            "with less than {limit} ms, the Sentinels can start a second failover right after the first, which loses "
+            "writes",
+            limit=MIN_SENTINEL_MS,
+        ),
+        where="failover",
+        next=tr("write failover: fast"),
+    )
 
 
 async def confirm_risk(approve: Approve, spec: Spec, name: RiskName, risk: RefusedError | None) -> None:

@@ -15,6 +15,7 @@ from redkeep.model.topology import Unreachable
 from redkeep.model.transfer import RateMeter
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
+from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.modules.refusals import module_refusals
 from redkeep.planning.nextstart import repair_lacks_room, room_request
@@ -22,7 +23,6 @@ from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import PrimaryChange, is_primary
 from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
-from redkeep.planning.writewarnings import write_warnings
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.edits.checks import require_harmless, require_right_modules
 from redkeep.run.edits.harm import Harm
@@ -175,7 +175,7 @@ async def wait_for_checks(
     for node in map(state.desired.node, sorted(silent_servers(state))):
         if repair_lacks_room(node, state.observed):
             emit(Note(room_request(node)))
-    for warning in write_warnings(state.observed):
+    for warning in limit_conditions(state.observed):
         if warning.stops:
             emit(Note(warning.text))
     while True:

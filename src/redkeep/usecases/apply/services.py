@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
@@ -26,13 +27,13 @@ class Secret(Value):
 
     variable: str
     #: where the file names it
-    key: Literal["backup.environment", "alerts.to", "alerts.heartbeat", "passwords"]
+    key: Literal["backup.environment", "alerts.to", "alerts.heartbeat", "http_proxy", "passwords"]
     #: whether the hosts have a value, which has never worked
     is_doubted: bool = False
 
 
 class Outcome(Value):
-    name: Literal["backups", "alerts"]
+    name: Literal["http_proxy", "backups", "alerts"]
     #: whether the hosts have begun to use a store or a recipient
     is_new: bool = False
     #: what could not be set up
@@ -41,6 +42,8 @@ class Outcome(Value):
     is_unused: bool = False
     #: whether ``confirm`` has found nothing to install or to record
     was_in_order: bool = False
+    #: the hosts that have got another way to the internet
+    rerouted: frozenset[str] = frozenset()
 
 
 class Service(Value):
@@ -51,6 +54,8 @@ class Service(Value):
     set_up: Callable[[Session, State, Emit], Awaitable[Outcome]]
     #: For an unchanged file: tests in few round trips what ``set_up`` would. ``None`` if that has something to install.
     confirm: Callable[[Session, State, Emit], Awaitable[Outcome | None]]
+    #: whether the other services depend on it; it must come first
+    is_route: bool = False
 
 
 #: Returns an empty string if the user skips the question.
@@ -124,6 +129,9 @@ async def confirm_all(
 
     if deployment.edit.waits:
         return {}
+    for route in filter(lambda each: each.is_route, services):
+        if not await confirm(route):
+            return {}
     outcomes = await asyncio.gather(*map(confirm, services))
     return {service: outcome for service, outcome in zip(services, outcomes, strict=True) if outcome}
 
@@ -136,7 +144,19 @@ async def set_up_all(
     confirmed: Mapping[Service, Outcome],
 ) -> tuple[Outcome, ...]:
     """Forgets the typed secrets also after a failure, so that the next ``apply`` asks for a mistyped one again."""
-    outcomes = tuple([confirmed.get(each) or await each.set_up(deployment, state, emit) for each in services])
+    outcomes = []
+    for each in services:
+        outcomes.append(confirmed.get(each) or await each.set_up(deployment, state, emit))
+        state = _doubting(state, outcomes[-1].rerouted, deployment.layout.alerts_failing)
     if services:
         entered.forget(deployment.local_state)
-    return outcomes
+    return tuple(outcomes)
+
+
+def _doubting(state: State, names: frozenset[str], mark: str) -> State:
+    """Returns the state as if these hosts had failed to send, so that they test the recipients again."""
+    facts = state.observed.facts
+    marked = {
+        name: replace(facts[name], existing_paths=facts[name].existing_paths | {mark}) for name in names
+    }
+    return replace(state, observed=replace(state.observed, hosts={**state.observed.hosts, **marked}))

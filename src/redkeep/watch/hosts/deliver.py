@@ -11,15 +11,17 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from redkeep.errors import RedkeepError
+from redkeep.model.troubles.table import CANNOT_SEND, NODE_DOWN
 from redkeep.watch import notify
-from redkeep.watch.hosts.ledger import LOCAL_KINDS, Ledger, Trouble, parse_look, silent_hosts
+from redkeep.watch.hosts.ledger import RETURNING, Ledger, Trouble, parse_look, silent_hosts
 from redkeep.watch.hosts.marks import TICK_S, Marks
 from redkeep.watch.hosts.presence import left_to_watch
 from redkeep.watch.hosts.recipients import Recipients
+from redkeep.watch.hosts.relay import Relay
 from redkeep.watch.hosts.settings import Settings
 from redkeep.watch.hosts.wording import wording
 from redkeep.watch.outbox import Message, Outbox
@@ -36,6 +38,12 @@ _ATTEMPTS_WITH_TURNS = 3
 _TIMER_SECOND = 30
 #: While no server answers, no mark tells whether the first host has sent. The next one speaks after these seconds.
 _WITHOUT_MARKS_S = 600
+#: Seconds for which a host offers its news to the others. That includes their next look.
+_OFFER_S = 75
+#: Seconds within which a host sends a record of missing writes that it has taken over.
+_TAKEN_S = 300
+#: Seconds by which the hosts' backups can recover at different times.
+_RECOVER_S = 420
 
 
 @dataclass
@@ -45,6 +53,9 @@ class _Delivery:
     look: Sequence[Trouble]
     ledger: Ledger
     marks: Marks
+    relay: Relay
+    #: the file by which ``status`` sees that this host cannot send
+    failing: Path
     #: recipient -> whether this host's attempt has failed
     failed: dict[str, bool] = field(default_factory=dict)
 
@@ -53,13 +64,17 @@ class _Delivery:
             each for each in self.ledger.troubles if recipient in each.unmarked and not each.ended
         ]:
             await self._settle(recipient, unmarked)
+        await self._repeat_contradicted(recipient)
+        await self._take_over(recipient)
         if watched := left_to_watch(self.settings.work, recipient, self.ledger):
             for each in watched:
                 each.watched.append(recipient)
             await self._settle(recipient, watched)
-        if not await self._wait_for_turn(recipient):
+        if await self._waits_for_recovery(recipient) or not await self._wait_for_turn(recipient):
             return
-        news = self.ledger.owed_to(recipient)
+        await self._take_over(recipient)
+        if not (news := await self._unsent(recipient)):
+            return
         words = wording(self.texts, self.settings, news, self.look)
         outbox = Outbox(recipient, url, self.texts, lambda *_: None)
         outbox.add(Message("incident", time.time(), lambda: words, lambda *_: None))
@@ -68,11 +83,75 @@ class _Delivery:
             if self.ledger.attempts < _ATTEMPTS_WITH_TURNS:
                 await self.marks.renew_turn(recipient)
         failure = sending.result()
-        self.failed[recipient] = bool(failure)
-        if not failure:
-            await self._settle(recipient, news)
+        if not failure or not all(each.host for each in news):
+            self.failed[recipient] = bool(failure)
         result = f"not sent to {recipient} ({failure.reason})" if failure else f"sent to {recipient}"
         sys.stderr.write(f"{result}: {words.title}\n")
+        if not failure:
+            await self._settle(recipient, news)
+            return
+        for each in self.ledger.relayed:  # their hosts try again
+            each.owed = [name for name in each.owed if name != recipient]
+        if left := self.ledger.owed_to(recipient):
+            with suppress(OSError):  # a full disk
+                if not self.ledger.isolated:
+                    self.failing.touch()
+            await self.relay.offer(
+                recipient, [self.cannot_send, *(each for each in left if each.alert.is_local)]
+            )
+            await self._wait_for_others(recipient)
+
+    @property
+    def cannot_send(self) -> Trouble:
+        return Trouble(CANNOT_SEND.name, self.settings.host, since=time.time())
+
+    @property
+    def _others(self) -> set[str]:
+        """The hosts that could send in place of this one."""
+        absent = {self.settings.host, *silent_hosts(self.settings, self.look)}
+        return {*self.settings.hosts} - absent if self.marks.usable else set()
+
+    async def _take_over(self, recipient: str) -> None:
+        """A host that has just failed too blames no other one: the fault is probably the service's."""
+        offered = await self.relay.offered(recipient)
+        news = [each for each in offered if each.alert is not CANNOT_SEND or not self.ledger.attempts]
+        self.ledger.take_over(recipient, news)
+
+    async def _wait_for_others(self, recipient: str, *, or_mark: str = "") -> bool:
+        """Returns whether another host has sent all news, or has left that mark."""
+        deadline = time.monotonic() + _OFFER_S * bool(self._others)
+        while await self._unsent(recipient) and not (
+            or_mark and await self.marks.has_mark(or_mark, _TAKEN_S)
+        ):
+            if time.monotonic() > deadline:
+                return False
+            await asyncio.sleep(TICK_S / 2)
+        return True
+
+    async def _waits_for_recovery(self, recipient: str) -> bool:
+        """Missing writes belong in the message that their host is back. Only the other hosts know that one is due."""
+        news = await self._unsent(recipient)
+        own = [each for each in news if each.is_new_loss and not each.host]
+        await self.relay.offer(recipient, own)
+        if not all(each.is_new_loss for each in news) or self.ledger.attempts:
+            return False
+        is_near = self.ledger.awaits_return(recipient)
+        for each in news if is_near else ():
+            if each.host:
+                await self.marks.put_mark(f"taken {recipient} {each.subject}")
+        if own and await self._wait_for_others(recipient, or_mark=f"taken {recipient} {own[-1].subject}"):
+            return True
+        return is_near
+
+    async def _repeat_contradicted(self, recipient: str) -> None:
+        """Another host has said that backups work again, but they still fail on this one."""
+        for each in filter(_is_said_for_all, self.ledger.troubles):
+            if (
+                recipient not in each.owed
+                and await self.marks.was_sent(recipient, replace(each, ended=time.time()))
+                and not await self.marks.has_ended_within(recipient, each, _RECOVER_S)
+            ):
+                each.owed.append(recipient)
 
     async def _wait_for_turn(self, recipient: str) -> bool:
         """Returns whether this host must send now."""
@@ -81,7 +160,7 @@ class _Delivery:
         silent = silent_hosts(self.settings, self.look)
         hosts = [host for host in self.settings.hosts if host not in silent]
         place = hosts.index(self.settings.host)
-        has_own = any(each.kind in LOCAL_KINDS for each in news)
+        has_own = any(each.alert.is_local for each in news)
         if not self.marks.usable:
             waited = time.time() - min(each.ended or each.since for each in news)
             return has_own or abs(waited) >= place * _WITHOUT_MARKS_S
@@ -114,13 +193,21 @@ class _Delivery:
                 each.unmarked.append(recipient)
 
 
+def _is_said_for_all(trouble: Trouble) -> bool:
+    return trouble.alert.is_local and trouble.alert.subject == "none" and not trouble.ended
+
+
 async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
     """Returns whether nothing is left to send."""
     settings, look = Settings.read(folder), parse_look(lines)
     stored = Recipients.read((folder / "recipients").read_bytes(), str(folder / "recipients"))
     urls, ledger = notify.split(stored.to), _load([settings.work, folder])
     had_failed = bool(ledger.attempts)
-    with closing(await Marks.open(settings, [e.subject for e in look if e.kind == "node-down"])) as marks:
+    with closing(
+        await Marks.open(
+            settings, [e.subject for e in look if e.alert is NODE_DOWN and e.values[0] != RETURNING]
+        )
+    ) as marks:
         ledger.update(
             look,
             urls,
@@ -128,21 +215,25 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
             isolated=2 * len(silent_hosts(settings, look)) >= len(settings.hosts),
             was_away=0 < pause_s < marks.longest_uptime(without=settings.host),
         )
-        delivery = _Delivery(settings, Texts(stored.language), look, ledger, marks)
-        await asyncio.gather(*map(delivery.serve, urls, urls.values()))
+        with closing(Relay(settings, marks)) as relay:
+            delivery = _Delivery(
+                settings, Texts(stored.language), look, ledger, marks, relay, folder / "failing"
+            )
+            await asyncio.gather(*map(delivery.serve, urls, urls.values()))
+        is_blamed = any([await marks.was_sent(recipient, delivery.cannot_send) for recipient in urls])
     ledger.prune(urls, time.time())
-    is_done = not any(each.owed for each in ledger.troubles)
+    is_done = not any(map(ledger.owed_to, urls))
     has_failed = any(delivery.failed.values())
-    has_got_through = is_done and (delivery.failed or (had_failed and not stored.unproved))
+    # If another host has sent the news and has blamed no host, the service was down for all.
+    was_no_fault = (had_failed or has_failed) and not (stored.unproved or is_blamed)
+    has_got_through = is_done and ((delivery.failed and not has_failed) or was_no_fault)
     ledger.attempts = 0 if is_done else ledger.attempts + has_failed
     _save(ledger, settings.work)
     with suppress(OSError):  # a full disk
+        if has_got_through:
+            delivery.failing.unlink(missing_ok=True)
         _save(ledger, folder)
-        if has_failed and not ledger.isolated:
-            (folder / "failing").touch()
-        elif has_got_through:
-            (folder / "failing").unlink(missing_ok=True)
-    return is_done
+    return is_done and not any(map(_is_said_for_all, ledger.troubles))
 
 
 def _load(folders: Sequence[Path]) -> Ledger:

@@ -12,23 +12,14 @@ from dataclasses import asdict, dataclass, field
 
 from redkeep.messages import tr
 from redkeep.model.formats import Document, Format
+from redkeep.model.troubles import ALERTS, Alert
+from redkeep.model.troubles.table import FAILOVER, MISSING_WRITES, NO_WRITES, NODE_DOWN
 from redkeep.watch.hosts.settings import Settings, host_in
 
-#: The most urgent first. ``hostscripts/alerts/main.sh`` lists their values.
-KINDS = (
-    "no-writes",
-    "failover",
-    "node-down",
-    "missing-writes",
-    "disk-full",
-    "memory-full",
-    "backup-lost",
-    "backup-overdue",
-)
-#: The kinds that only one host sees.
-LOCAL_KINDS = ("disk-full", "missing-writes")
 #: The end of trouble that could not be sent for this number of seconds is given up.
 _MAX_WAIT_S = 86400
+#: The state of a node that was down, and has not synced yet.
+RETURNING = "returning"
 
 LEDGER = Format(tr("the record of sent alerts"), "")
 
@@ -50,6 +41,16 @@ class Trouble:
     unmarked: list[str] = field(default_factory=list)
     #: whether this host reached no majority of the hosts when it began
     isolated: bool = False
+    #: the other host that has passed it on (``relay.py``)
+    host: str = ""
+
+    @property
+    def alert(self) -> Alert:
+        return ALERTS[self.kind]
+
+    @property
+    def is_new_loss(self) -> bool:
+        return self.alert is MISSING_WRITES and not self.ended
 
     @property
     def key(self) -> tuple[str, str]:
@@ -58,13 +59,13 @@ class Trouble:
 
 def parse_look(text: str) -> list[Trouble]:
     lines = (line.split() for line in text.splitlines())
-    found = {(w[0], w[1]): Trouble(w[0], w[1], w[2:]) for w in lines if len(w) > 1 and w[0] in KINDS}
+    found = {(w[0], w[1]): Trouble(w[0], w[1], w[2:]) for w in lines if len(w) > 1 and w[0] in ALERTS}
     return list(found.values())
 
 
 def silent_hosts(settings: Settings, look: Sequence[Trouble]) -> list[str]:
     """Returns the other hosts from which nothing came, not even the refusal of a connection."""
-    silent = {each.subject for each in look if each.kind == "node-down" and each.values[0] == "silent"}
+    silent = {each.subject for each in look if each.alert is NODE_DOWN and each.values[0] == "silent"}
     heard = {settings.host, *(node.host for node in settings.nodes if node.name not in silent)}
     return [host for host in settings.hosts if host not in heard]
 
@@ -77,13 +78,17 @@ class Ledger:
     isolated: bool = False
     #: the number of runs in which this host has failed to send the present news
     attempts: int = 0
+    #: the news of other hosts that this one has taken over, until it is sent
+    relayed: list[Trouble] = field(default_factory=list)
 
     @classmethod
     def read(cls, text: bytes, where: str) -> Ledger:
         def parse(document: Document) -> Ledger:
-            return cls(
-                [Trouble(**each) for each in document["troubles"]], document["isolated"], document["attempts"]
+            own, relayed = (
+                [Trouble(**each) for each in entries if each["kind"] in ALERTS]
+                for entries in (document["troubles"], document.get("relayed", ()))
             )
+            return cls(own, document["isolated"], document["attempts"], relayed)
 
         return LEDGER.read(text, where, parse)
 
@@ -91,7 +96,20 @@ class Ledger:
         return json.dumps(LEDGER.numbered(asdict(self))).encode()
 
     def owed_to(self, recipient: str) -> list[Trouble]:
-        return [each for each in self.troubles if recipient in each.owed]
+        return [each for each in (*self.troubles, *self.relayed) if recipient in each.owed]
+
+    def take_over(self, recipient: str, offered: Sequence[Trouble]) -> None:
+        known = {each.key for each in self.owed_to(recipient)}
+        self.relayed += [each for each in offered if each.key not in known]
+
+    def awaits_return(self, recipient: str) -> bool:
+        """Whether all news is about missing writes, and can go with a recovery that is near."""
+        news = self.owed_to(recipient)
+        is_near = any(
+            each.alert is NODE_DOWN and not each.ended and each.values[0] == RETURNING
+            for each in self.troubles
+        )
+        return is_near and bool(news) and all(each.is_new_loss for each in news)
 
     def update(
         self,
@@ -106,12 +124,12 @@ class Ledger:
         present = {each.key: each for each in look}
         lasting = [each for each in self.troubles if each.key in present and not each.ended]
         for each in self.troubles:
-            if was_away and each.kind not in LOCAL_KINDS:
+            if was_away and not each.alert.is_local:
                 each.owed, each.silent = [], [*recipients]
             if each in lasting:
                 each.values = present.pop(each.key).values
-            elif not (each.ended or each.kind == "failover"):
-                if each.isolated and each.kind not in LOCAL_KINDS:
+            elif not each.ended and each.alert.recovery:
+                if each.isolated and not each.alert.is_local:
                     each.silent += each.owed
                 each.owed = []
                 if not _waits_for_others(each, lasting):
@@ -120,7 +138,7 @@ class Ledger:
         self.troubles = [each for each in self.troubles if each.key not in present]
         for each in present.values():
             each.since, each.isolated = now, isolated
-            if (was_away and each.kind not in LOCAL_KINDS) or (self.isolated and each.kind == "failover"):
+            if (was_away and not each.alert.is_local) or (self.isolated and each.alert is FAILOVER):
                 each.silent = [*recipients]
             else:
                 each.owed, self.attempts = [*recipients], 0
@@ -129,29 +147,29 @@ class Ledger:
         self.prune(recipients, now)
 
     def prune(self, recipients: Collection[str], now: float) -> None:
+        self.relayed = [each for each in self.relayed if set(each.owed) & {*recipients}]
         for each in list(self.troubles):
             each.owed = [recipient for recipient in each.owed if recipient in recipients]
-            over_at = each.since if each.kind == "failover" else each.ended
+            over_at = each.ended if each.alert.recovery else each.since
             if over_at and (not each.owed or now - over_at > _MAX_WAIT_S):
                 self.troubles.remove(each)
 
     def goes_with(self, detail: Trouble) -> list[Trouble]:
         """Returns the outages of the same look that this has caused. A message about one of them is enough."""
-        code = {"memory-full": "OOM", "disk-full": "MISCONF"}.get(detail.kind)
         return [
             each
             for each in self.troubles
             if (each.since, each.ended) == (detail.since, detail.ended)
-            and each.kind == "no-writes"
-            and each.values[1] == code
+            and each.alert is NO_WRITES
+            and each.values[1] == detail.alert.outage
         ]
 
 
 def _waits_for_others(trouble: Trouble, lasting: Sequence[Trouble]) -> bool:
-    if trouble.kind == "missing-writes":
+    if trouble.alert is MISSING_WRITES:
         return any(each.kind == trouble.kind for each in lasting)
-    return trouble.kind == "node-down" and any(
-        (each.kind in ("node-down", "no-writes") and each.since == trouble.since)
-        or (each.kind == "node-down" and host_in(each.subject) == host_in(trouble.subject))
+    return trouble.alert is NODE_DOWN and any(
+        (each.alert in (NODE_DOWN, NO_WRITES) and each.since == trouble.since)
+        or (each.alert is NODE_DOWN and host_in(each.subject) == host_in(trouble.subject))
         for each in lasting
     )

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, ReplyError
+from redkeep.model.troubles.table import FAILOVER, MISSING_WRITES
 from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.watch.hosts.ledger import Trouble
 from redkeep.watch.hosts.settings import Node, Settings
@@ -27,10 +28,16 @@ from redkeep.wire.tls import client_context
 TICK_S = 4
 #: The turn to send ends this number of seconds after it was last renewed.
 _TURN_S = 2 * TICK_S
-#: Seconds within which all hosts notice the same news. They read the store at different times, and each has its own
-#: records of missing writes.
+#: Seconds within which all hosts notice the same news, unless its alert says otherwise.
 _SAME_NEWS_S = 300
-_SAME_NEWS_OF_KIND_S = {"backup-overdue": 1200, "backup-lost": 1200, "missing-writes": 100}
+
+
+async def connect(settings: Settings, node: Node) -> Client | None:
+    tls = client_context(await asyncio.to_thread(Path(settings.ca).read_bytes)) if settings.ca else None
+    with suppress(RedkeepError):
+        login = Login(WATCH, settings.password)
+        return await Client.open(direct(node.address, node.port), where=node.name, login=login, tls=tls)
+    return None
 
 
 class _Cache:
@@ -63,14 +70,10 @@ class Marks:
 
     @classmethod
     async def open(cls, settings: Settings, down: Collection[str]) -> Marks:
-        tls = client_context(await asyncio.to_thread(Path(settings.ca).read_bytes)) if settings.ca else None
-
-        async def connect(node: Node) -> _Cache | None:
+        async def open_cache(node: Node) -> _Cache | None:
+            if not (client := await connect(settings, node)):
+                return None
             with suppress(RedkeepError, KeyError, ValueError):
-                login = Login(WATCH, settings.password)
-                client = await Client.open(
-                    direct(node.address, node.port), where=node.name, login=login, tls=tls
-                )
                 info = replies.info(await client.call("INFO", "server"))
                 # Redis 6 replicates and saves its scripts. Applications do not know the deployment's ID.
                 salt = hashlib.sha256(f"{settings.id} {info['run_id']}".encode()).hexdigest()[:16]
@@ -78,7 +81,7 @@ class Marks:
             return None
 
         servers = (node for node in settings.nodes if node.is_server and node.name not in down)
-        return cls([cache for cache in await asyncio.gather(*map(connect, servers)) if cache])
+        return cls([cache for cache in await asyncio.gather(*map(open_cache, servers)) if cache])
 
     def close(self) -> None:
         for cache in self._caches:
@@ -88,14 +91,18 @@ class Marks:
     def usable(self) -> bool:
         return bool(self._caches)
 
+    @property
+    def nodes(self) -> list[Node]:
+        return [cache.node for cache in self._caches]
+
     def longest_uptime(self, *, without: str) -> int:
         return max((cache.uptime for cache in self._caches if cache.node.host != without), default=0)
 
     async def was_sent(self, recipient: str, trouble: Trouble) -> bool:
         """Whether the newest recent message about this subject has said the same."""
-        seconds = _SAME_NEWS_OF_KIND_S.get(trouble.kind, _SAME_NEWS_S)
+        seconds = trouble.alert.noticed_within_s or _SAME_NEWS_S
         if (
-            trouble.ended and trouble.kind not in _SAME_NEWS_OF_KIND_S
+            trouble.ended and not trouble.alert.noticed_within_s
         ):  # an older mark has ended an earlier incident
             seconds = min(seconds, int(abs(time.time() - trouble.since)) + 2 * TICK_S)
         texts = [_text(recipient, trouble.key, over) for over in (bool(trouble.ended), not trouble.ended)]
@@ -106,10 +113,27 @@ class Marks:
         )
         return same < opposite
 
+    async def has_ended_within(self, recipient: str, trouble: Trouble, seconds: int) -> bool:
+        return await self.has_mark(_text(recipient, trouble.key, True), seconds)
+
+    async def has_mark(self, text: str, seconds: int) -> bool:
+        asked = (self._ask(cache, [cache.find(text, seconds)]) for cache in self._caches)
+        return any(answer and _age(answer[0]) < math.inf for answer in await asyncio.gather(*asked))
+
+    async def put_mark(self, text: str) -> None:
+        await asyncio.gather(*(self._ask(cache, [cache.put(text)]) for cache in self._caches))
+
+    async def ask_all(self, commands: list[list[Arg]]) -> list[list[Reply]]:
+        """A server that refuses the commands, as before an upgrade has changed its users, keeps its marks."""
+        asked = (cache.client.pipeline(commands) for cache in self._caches)
+        return [
+            each for each in await asyncio.gather(*asked, return_exceptions=True) if isinstance(each, list)
+        ]
+
     async def note_sent(self, recipient: str, troubles: Sequence[Trouble]) -> None:
         texts = [_text(recipient, each.key, bool(each.ended)) for each in troubles]
         # The next failover to the former primary is news again.
-        texts += [_text(recipient, (e.kind, e.values[0]), True) for e in troubles if e.kind == "failover"]
+        texts += [_text(recipient, (e.kind, e.values[0]), True) for e in troubles if e.alert is FAILOVER]
         await asyncio.gather(*(self._ask(cache, [*map(cache.put, texts)]) for cache in self._caches))
 
     async def take_turn(self, recipient: str) -> bool:
@@ -124,7 +148,7 @@ class Marks:
         return True
 
     async def renew_turn(self, recipient: str) -> None:
-        await asyncio.gather(*(self._ask(cache, [cache.put(f"turn {recipient}")]) for cache in self._caches))
+        await self.put_mark(f"turn {recipient}")
 
     async def _ask(self, cache: _Cache, commands: list[list[Arg]]) -> list[Reply]:
         with suppress(RedkeepError):
@@ -138,7 +162,8 @@ class Marks:
 
 def _text(recipient: str, key: tuple[str, str], over: bool) -> str:
     kind, subject = key
-    return f"{recipient} {kind} {'-' if kind == 'missing-writes' else subject} {'ended' if over else 'began'}"
+    subject = "-" if kind == MISSING_WRITES.name else subject  # each host has its own record of one loss
+    return f"{recipient} {kind} {subject} {'ended' if over else 'began'}"
 
 
 def _age(answer: Reply) -> float:

@@ -7,20 +7,23 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from redkeep.model.troubles import ALERTS
+from redkeep.model.troubles.table import FAILOVER, NO_WRITES, NODE_DOWN, OUT_OF_SYNC
 from redkeep.watch.hosts.ledger import Ledger, Trouble
 
 #: Seconds between two notes. The hosts take twice as long to confirm trouble, so a note that counts is newer than that.
 INTERVAL_S = 10.0
 #: Seconds within which the hosts notice the return of a node that has ended an incident of the watch.
 _NOTICED_WITHIN_S = 120
-#: The watch has no message for a node whose shard can still fail over, and only forecasts for memory and disks.
-_KINDS = ("no-writes", "failover", "missing-writes", "backup-overdue", "backup-lost")
 
 
 def note_script(work_folder: str, recipients: Iterable[str], *, quiet_s: float) -> str:
     """``quiet_s``: for how long the watch has had no incident, and no warning that a failover would not work."""
-    about_nodes = ["node-down"] * (not quiet_s) + ["node-back"] * (quiet_s < _NOTICED_WITHIN_S)
-    words = shlex.quote(" ".join([*recipients, *_KINDS, *about_nodes]))
+    # The watch has no message for a node whose shard can still fail over.
+    about_nodes = [NODE_DOWN.name, OUT_OF_SYNC.name] * (not quiet_s)
+    about_nodes += ["node-back"] * (quiet_s < _NOTICED_WITHIN_S)
+    always = (name for name, alert in ALERTS.items() if alert.by_watch)
+    words = shlex.quote(" ".join([*recipients, *always, *about_nodes]))
     return f"if cd {shlex.quote(work_folder)}; then echo {words} >watched.$$ && mv -f watched.$$ watched; fi"
 
 
@@ -32,13 +35,13 @@ def left_to_watch(work_folder: Path, recipient: str, ledger: Ledger) -> list[Tro
 
     def is_reported(trouble: Trouble) -> bool:
         if trouble.ended:
-            return recipient in trouble.watched and (trouble.kind != "node-down" or "node-back" in words)
-        if trouble.kind != "node-down":
+            return recipient in trouble.watched and (trouble.alert is not NODE_DOWN or "node-back" in words)
+        if trouble.alert is not NODE_DOWN:
             return trouble.kind in words
-        if any(each.kind in ("no-writes", "failover") and not each.ended for each in news):
+        if any(each.alert in (NO_WRITES, FAILOVER) and not each.ended for each in news):
             return True
         # The watch has no second message for a further node in the same incident.
-        is_first = not any(each.kind == "node-down" and recipient in each.watched for each in ledger.troubles)
-        return is_first and "node-down" in words
+        is_first = not any(each.alert is NODE_DOWN and recipient in each.watched for each in ledger.troubles)
+        return is_first and NODE_DOWN.name in words
 
     return [*filter(is_reported, news)]

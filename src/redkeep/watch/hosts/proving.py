@@ -1,4 +1,4 @@
-"""Lets a host send a test message and a heartbeat, with the programs that send the real ones."""
+"""Lets a host send a test message and a heartbeat, with the programs and the environment of the real ones."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from redkeep.errors import RedkeepError
+from redkeep.hosts.asunit import as_unit
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import by_key
 from redkeep.run.session import Session
+from redkeep.usecases.apply.httpproxy import with_proxy_hint
 from redkeep.watch.deployments import Alerts
 from redkeep.watch.hosts.recipients import Recipients
 from redkeep.watch.notify import without_secrets
@@ -23,6 +26,7 @@ from redkeep.watch.texts import Texts
 _SECONDS_PER_URL = 330.0
 #: From "EXIT CODES" of curl(1). Its own messages can have a part of the URL.
 _CURL_ERRORS = {
+    5: tr("the name of the proxy was not found"),
     6: tr("the name in the URL was not found"),
     7: tr("the connection failed"),
     22: tr("the service answered with an HTTP error"),
@@ -39,6 +43,10 @@ def curl_config(url: str) -> bytes:
 async def try_from(deployment: Session, name: str, recipients: Recipients) -> dict[str, Failure]:
     """Returns variable -> why this host cannot send there."""
     host, layout, failures = deployment.fleet.hosts[name], deployment.layout, {}
+
+    def as_timer(*command: str, seconds: float) -> str:
+        return shlex.join(as_unit(command, seconds=seconds) if deployment.systemd else command)
+
     if urls := recipients.to:
         texts = Texts(recipients.language)
         request = {
@@ -49,7 +57,7 @@ async def try_from(deployment: Session, name: str, recipients: Recipients) -> di
             ),
         }
         result = await host.run(
-            shlex.join([layout.alerts_python, "redkeep.watch.hosts.trial"]),
+            as_timer(layout.alerts_python, "redkeep.watch.hosts.trial", seconds=_SECONDS_PER_URL * len(urls)),
             stdin=json.dumps(request).encode(),
             timeout=_SECONDS_PER_URL * len(urls),
             title=tr("sending a test message"),
@@ -61,7 +69,7 @@ async def try_from(deployment: Session, name: str, recipients: Recipients) -> di
         reason = tr("it must be one URL that begins with https:// or http://")
         if is_url := bool(re.fullmatch(r"(?i)https?://\S+", url)):
             result = await host.run(
-                shlex.join([layout.alerts_script, "--heartbeat"]), stdin=curl_config(url), check=False
+                as_timer(layout.alerts_script, "--heartbeat", seconds=60), stdin=curl_config(url), check=False
             )
             reason = _CURL_ERRORS.get(
                 result.status, tr("curl ended with status {status}", status=result.status)
@@ -73,13 +81,13 @@ async def try_from(deployment: Session, name: str, recipients: Recipients) -> di
     return failures
 
 
-def errors_of(failures: Sequence[tuple[str, str, Failure]], alerts: Alerts) -> Iterator[RedkeepError]:
+def errors_of(failures: Sequence[tuple[str, str, Failure]], spec: Spec) -> Iterator[RedkeepError]:
     """Each entry has a host and a variable. Hosts with the same failure share an error."""
     for (variable, failure), hosts in by_key(((name, each), host) for host, name, each in failures).items():
         advice = (
             failure.advice
             if failure.lasting
-            else tr("check the URL, and that the host can reach that service")
+            else with_proxy_hint(tr("check the URL, and that the host can reach that service"), spec)
         )
         yield RedkeepError(
             tr(
@@ -88,6 +96,6 @@ def errors_of(failures: Sequence[tuple[str, str, Failure]], alerts: Alerts) -> I
                 variable=variable,
                 reason=failure.reason,
             ),
-            where=alerts.key_of(variable),
+            where=Alerts.of(spec).key_of(variable),
             next=tr("{advice}. Then run {apply}", advice=advice, apply=Run("apply")),
         )

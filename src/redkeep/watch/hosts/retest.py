@@ -13,7 +13,6 @@ from redkeep.model.events import Approve
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts
-from redkeep.watch.deployments import Alerts
 from redkeep.watch.hosts.proving import errors_of, try_from
 from redkeep.watch.hosts.setup import stored_on_hosts
 from redkeep.watch.replies import Failure
@@ -31,6 +30,6 @@ async def send_from_hosts(spec: Spec, file: Path, approve: Approve, sent: Callab
             failures += ((host, *each) for each in failed.items())
             for name in sorted(record.urls.keys() - failed.keys()):
                 sent(f"{name} ({host})")
-        for error in errors_of(failures, Alerts.of(spec)):
+        for error in errors_of(failures, spec):
             raise error
         require_all_hosts(deployment, state)

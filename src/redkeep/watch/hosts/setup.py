@@ -133,7 +133,7 @@ async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
                 raise result
     if senders:
         emit(Note(tr("a test message was sent from each of: {hosts}", hosts=", ".join(sorted(senders)))))
-    return Outcome("alerts", bool(changed), (*errors, *errors_of(failures, alerts)))
+    return Outcome("alerts", bool(changed), (*errors, *errors_of(failures, deployment.spec)))
 
 
 async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:

@@ -1,0 +1,76 @@
+"""The key ``http_proxy``: how the hosts reach the store and the recipients of alerts."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Annotated, Any
+from urllib.parse import quote, unquote, urlsplit
+
+from pydantic import AfterValidator, Field, StrictStr, model_validator
+
+from redkeep.messages import tr
+from redkeep.model.deploymentfile.hosts import Name, SpecModel
+from redkeep.model.deploymentfile.problems import BadValue
+from redkeep.model.deploymentfile.sections import Variable
+
+FORM = tr("write http://HOST:PORT, or with a login http://USER:PASSWORD@HOST:PORT")
+
+
+def proxy_url(text: str) -> str:
+    """Returns the URL as curl, rclone and Python all read it; empty if it is none. A password needs no escapes."""
+    scheme, _, rest = text.strip().partition("://") if "://" in text else ("http", "", text.strip())
+    login, _, place = rest.rpartition("@")
+    with suppress(ValueError):
+        parts = urlsplit(f"//{place.rstrip('/')}")
+        is_plain = (
+            place.isascii() and place.isprintable() and " " not in place and parts.netloc == place.rstrip("/")
+        )
+        if scheme.lower() in ("http", "https") and is_plain and parts.hostname and parts.port != 0:
+            escaped = ":".join(quote(unquote(part), safe="") for part in login.split(":", 1))
+            port = (
+                "" if parts.port else ":443" if scheme.lower() == "https" else ":80"
+            )  # curl would take 1080
+            return f"{scheme.lower()}://{escaped and escaped + '@'}{parts.netloc.rstrip(':')}{port}"
+    return ""
+
+
+def _validate_url(value: str) -> str:
+    if "@" in value:
+        raise BadValue(
+            tr("a proxy's password must not be written in this file"),
+            tr("write http_proxy: {env: SHOP_PROXY}; apply then asks for the URL"),
+        )
+    if not (url := proxy_url(value)):
+        raise BadValue(tr("not the URL of an HTTP proxy"), tr("write http://HOST:PORT"))
+    return url
+
+
+class HttpProxySpec(SpecModel):
+    """The HTTP proxy through which the hosts send alerts and store backups."""
+
+    url: Annotated[StrictStr, AfterValidator(_validate_url)] | None = Field(
+        default=None, description="A proxy without a password: http://HOST:PORT."
+    )
+    env: Variable | None = Field(
+        default=None, description="The environment variable that holds http://USER:PASSWORD@HOST:PORT."
+    )
+    hosts: tuple[Name, ...] = Field(default=(), description="The hosts that use it. Default: all.")
+    direct: tuple[Annotated[StrictStr, Field(pattern=r"^[A-Za-z0-9_.:/-]{1,253}$")], ...] = Field(
+        default=(), description="Domains and addresses that the hosts reach without it."
+    )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _accept_plain_url(cls, data: Any) -> Any:
+        if "@" in str(data):
+            _validate_url("@")  # the usual error would quote the value
+        return {"url": _validate_url(data)} if isinstance(data, str) else data
+
+    @model_validator(mode="after")
+    def _require_one_source(self) -> HttpProxySpec:
+        if bool(self.url) == bool(self.env):
+            raise BadValue(
+                tr("http_proxy needs either url or env"),
+                tr("write http_proxy: {env: SHOP_PROXY}; apply then asks for the URL"),
+            )
+        return self

@@ -1,0 +1,61 @@
+"""Words for the values in the lines of a host's look."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from redkeep.messages import tr
+from redkeep.model.kept import KeptCopy
+from redkeep.model.lossnotices import cause
+from redkeep.model.sizes import human
+
+
+def size(word: str) -> str:
+    return human(int(word))
+
+
+def moment(at: float | str, form: str = "%m-%d %H:%M %Z") -> str:
+    """The host's time zone is seldom the reader's."""
+    return datetime.fromtimestamp(float(at)).astimezone().strftime(form)
+
+
+def loss(record: str, reason: str = "", since: str = "0", until: str = "0") -> str:
+    """``record`` is the ID of a kept copy. A time of 0 is unknown."""
+    host, _, port = record.partition("/")[0].partition(":")
+    why, exact = cause(KeptCopy(host, int(port), "", reason)), "%m-%d %H:%M:%S"
+    if not int(until):
+        return tr("writes may be missing, because {why}", why=why)
+    # The times can come from two hosts, whose clocks can differ.
+    start, end = sorted([int(since), int(until)])
+    if not start:
+        return tr(
+            "writes before {end} may be missing, because {why}", end=moment(end, f"{exact} %Z"), why=why
+        )
+    return tr(
+        "writes between {start} and {end} may be missing, because {why}",
+        start=moment(start, exact),
+        end=moment(end, f"{exact} %Z"),
+        why=why,
+    )
+
+
+def overdue(_: str, what: str, second: str) -> str:
+    if what == "writes":
+        return tr("a backup is overdue: new writes were last stored at {time}", time=moment(second))
+    if int(second):
+        return tr("a backup is overdue: the newest verified one is of {time}", time=moment(second))
+    return tr("a backup is overdue: none is verified")
+
+
+def out_of_sync(node: str, state: str) -> str:
+    return {
+        "unlinked": tr("the replica {node} has no link to its primary", node=node),
+        "syncing": tr("the replica {node} has been copying its primary's data for minutes", node=node),
+        "behind": tr("the replica {node} stays behind its primary", node=node),
+    }[state]
+
+
+def no_failover(_: str, primary: str, why: str) -> str:
+    if why == "barred":
+        return tr("a failover would not work: no replica may replace {primary}", primary=primary)
+    return tr("a failover would not work: too few Sentinels are logged in to {primary}", primary=primary)

@@ -1,0 +1,124 @@
+"""Gives the hosts the proxy of the key ``http_proxy``. The scripts for backups and alerts read it from a file."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shlex
+from collections import Counter
+
+from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
+from redkeep.model.deploymentfile.httpproxy import FORM, proxy_url
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Emit
+from redkeep.model.files import RemoteFile
+from redkeep.planning.derive import State
+from redkeep.run.session import Session
+from redkeep.usecases.apply.services import Outcome, Secret, Service, how_to_give, not_set
+
+#: A role's keys come from the cloud's metadata service.
+_ALWAYS_DIRECT = ("localhost", "127.0.0.1", "::1", "169.254.169.254")
+
+
+def with_proxy_hint(advice: str, spec: Spec) -> str:
+    """For a host that cannot connect to a service on the internet."""
+    if spec.http_proxy:
+        return tr("{advice}. Also check http_proxy", advice=advice)
+    return tr("{advice}. If it needs an HTTP proxy, add the key http_proxy", advice=advice)
+
+
+async def _stored(deployment: Session, state: State) -> dict[str, bytes]:
+    """Has an entry for each host of the file that answers; it is empty without a proxy."""
+    path, facts = deployment.layout.http_proxy, state.observed.facts
+
+    async def read(name: str) -> bytes:
+        return (path in facts[name].existing_paths and await deployment.fleet.hosts[name].read(path)) or b""
+
+    names = [host.name for host in deployment.spec.hosts if host.name in facts]
+    return dict(zip(names, await asyncio.gather(*map(read, names)), strict=True))
+
+
+def _url(spec: Spec, stored: dict[str, bytes]) -> str:
+    """A variable that is not set keeps the URL that most hosts have for it."""
+    assert spec.http_proxy is not None
+    if not (variable := spec.http_proxy.env):
+        return spec.http_proxy.url or ""
+    pattern = rf"# {variable}\nexport http_proxy='?([^'\s]+)"
+    found = (re.match(pattern, text.decode(errors="replace")) for text in stored.values())
+    votes = Counter(match[1] for match in found if match)
+    return os.environ.get(variable, "").strip() or max(votes, key=votes.__getitem__, default="")
+
+
+async def _changes(deployment: Session, state: State) -> dict[str, bytes]:
+    """Returns host -> its new file. Raises ``UsageError``."""
+    section, stored = deployment.spec.http_proxy, await _stored(deployment, state)
+    if section is None:
+        return {name: b"" for name, text in stored.items() if text}
+    variable = section.env or ""
+    if not (given := _url(deployment.spec, stored)):
+        raise UsageError(not_set(variable), where="http_proxy", next=how_to_give([variable]))
+    if not (url := proxy_url(given)):
+        raise UsageError(tr("not the URL of an HTTP proxy"), where=f"http_proxy: {variable}", next=FORM)
+    values = {"http_proxy": url, "https_proxy": url, "no_proxy": ",".join((*_ALWAYS_DIRECT, *section.direct))}
+    lines = (
+        f"export {name}={shlex.quote(value)} {name.upper()}={shlex.quote(value)}\n"
+        for name, value in values.items()
+    )
+    text = f"# {variable}\n{''.join(lines)}".encode()
+    wanted = {name: text if name in (section.hosts or stored) else b"" for name in stored}
+    return {name: content for name, content in wanted.items() if content != stored[name]}
+
+
+async def install_missing(deployment: Session, state: State) -> None:
+    """For a new host that must read the store before the end of ``apply``."""
+    if deployment.spec.http_proxy:
+        path, facts = deployment.layout.http_proxy, state.observed.facts
+        for name, text in (await _changes(deployment, state)).items():
+            if text and path not in facts[name].existing_paths:
+                await deployment.fleet.hosts[name].write([RemoteFile(path, text, 0o600)])
+
+
+async def _missing(deployment: Session, state: State) -> list[Secret]:
+    section = deployment.spec.http_proxy
+    if not (section and section.env) or os.environ.get(section.env, "").strip():
+        return []
+    is_stored = bool(_url(deployment.spec, await _stored(deployment, state)))
+    layout = deployment.layout
+    failures = {layout.alerts_failing, layout.backup_problem}
+    is_doubted = is_stored and any(failures & facts.existing_paths for facts in state.observed.facts.values())
+    return [Secret(section.env, "http_proxy", is_doubted)] if is_doubted or not is_stored else []
+
+
+async def _outdated(deployment: Session, state: State) -> tuple[str, ...]:
+    try:
+        return tuple(
+            tr("change the HTTP proxy of {host}", host=name) for name in await _changes(deployment, state)
+        )
+    except RedkeepError as error:
+        return (error.what,)
+
+
+async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
+    """The services that follow test the new way."""
+    path = deployment.layout.http_proxy
+    try:
+        changes = await _changes(deployment, state)
+        for name, text in changes.items():
+            host = deployment.fleet.hosts[name]
+            await (
+                host.write([RemoteFile(path, text, 0o600)])
+                if text
+                else host.run(shlex.join(["rm", "-f", path]))
+            )
+    except RedkeepError as error:
+        return Outcome("http_proxy", errors=(error,))
+    return Outcome("http_proxy", is_new=bool(changes), rerouted=frozenset(changes))
+
+
+async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:
+    return None if await _changes(deployment, state) else Outcome("http_proxy", was_in_order=True)
+
+
+HTTP_PROXY = Service(_missing, _outdated, _set_up, _confirm, is_route=True)
