@@ -18,7 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -180,8 +180,10 @@ def _lasting(shop: Alerted, mode: str) -> None:
     replicas = [node["name"] for node in nodes if node["primary"] == primary and node["role"] == "replica"]
     host, step = replica.partition(":")[0], partial(score.step, limit_s=_LASTING_S)
 
+    admin = cache(site.admin)
+
     def send(node: str, *commands: str) -> Any:
-        with lab.inside("cli"), site.admin(node) as client:
+        with lab.inside("cli"), admin(node) as client:
             return [client.execute_command(*command.split()) for command in commands][-1]
 
     def set_on(names: Sequence[str], setting: str) -> Callable[[], object]:
@@ -200,7 +202,7 @@ def _lasting(shop: Alerted, mode: str) -> None:
         stop.set()
         thread.join()
 
-    login = send(replica, "CONFIG GET masterauth")[1]
+    login = send(replica, "CONFIG GET masterauth")["masterauth"]
     step("a replica has a wrong password", set_on([replica], "masterauth x"), "has no link", "out-of-sync")
     step("it has the right one", set_on([replica], f"masterauth {login}"), back)
 
@@ -238,7 +240,7 @@ def _lasting(shop: Alerted, mode: str) -> None:
         )
         step("they may", set_on(replicas, f"{name} {usual}"), back)
 
-    limit, clients = send(primary, "CONFIG GET maxclients")[1], list[object]()
+    limit, clients = send(primary, "CONFIG GET maxclients")["maxclients"], list[object]()
 
     def connect() -> None:
         send(primary, "CONFIG SET maxclients 300")
@@ -256,8 +258,9 @@ def _lasting(shop: Alerted, mode: str) -> None:
     def write_and_block_store() -> None:
         shop.on_all(_BLOCK_STORE)
         with lab.inside("cli"):
+            client = site.client()
             for number in range(30):
-                site.client().set(f"key:{number}", "later")
+                client.set(f"key:{number}", "later")
 
     step("the store is away", write_and_block_store, "backups fail on", "backup-failed")
     step("it is back", lambda: shop.on_all(f"nft delete table inet store; {_TAKE_BACKUPS}"), back)

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.live.servers import until
+from tests.looks import look_in_lab
 from tests.modules import JSON, install
 
 from .alerted import ALERTS, BASE, alerted
@@ -57,7 +58,8 @@ def test_a_host_behind_a_proxy_sends_alerts_and_stores_backups(fresh_lab, tmp_pa
             f"grep -rls {PASSWORD} /var/lib/redkeep /run /etc /var/log /tmp; journalctl -q | grep {PASSWORD}"
         )
         assert "".join(shop.on_all(search)).split() == [f"{BASE}/http-proxy"]
-        lab.exec("a12", f"systemctl start redkeep-{NAME}-backup-writes.service redkeep-{NAME}-backup.service")
+        look_in_lab(lab, ["a12"], NAME, "backup-writes")
+        lab.exec("a12", f"systemctl start redkeep-{NAME}-backup-writes.service")
 
         lab.power_cut("a11")
         shop.news(), shop.receiver.beats.clear()

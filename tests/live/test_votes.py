@@ -63,11 +63,12 @@ def test_status_reports_that_sentinels_cannot_elect_a_leader(site: Site) -> None
         return sorted(reported["problems"])
 
     # The third problem appears when all three Sentinels have given up on the forged ones, and stays.
-    no_majority, epoch, resets, unknown = until(
-        lambda: len(reported := problems()) == 4 and "(3 steps)" in reported[2] and reported,
+    no_majority, resets, epoch, unknown = until(
+        lambda: len(reported := problems()) == 4 and "(3 steps)" in " ".join(reported) and reported,
         what="all problems",
     )
-    assert resets == "the deployment differs from its file (3 steps): redkeep apply"
+    assert resets.startswith("a repair is needed (3 steps); ")
+    assert resets.endswith(": redkeep apply")
     assert unknown.startswith("unknown Sentinel 127.0.0.1:")
     assert no_majority.startswith("3 of 6 Sentinels answer, and 4 must agree")
     assert f"epoch {2**64 - 1} " in epoch

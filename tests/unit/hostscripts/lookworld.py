@@ -8,7 +8,7 @@ from redkeep.watch.hosts.ledger import parse_look
 PRIMARY, REPLICA = "a:6379", "b:6379"
 #: A file of the folder has the reply of a node to a command. A second INFO of the primary can differ.
 _QUERY = """
-query() { cat "$1 ${*:2:2}" 2>/dev/null || cat "$1 $2"; }
+exec_query() { cat "$1 ${*:2:2}" 2>/dev/null || cat "$1 $2"; }
 sleep() { :; }
 """
 

@@ -49,3 +49,14 @@ def test_a_chain_with_a_hole_is_a_failure(tmp_path):
     check(
         tmp_path, "backup", code, usual, [("intact", {}, ""), ("a hole", {"hole": ""}, "--damaged; failure")]
     )
+
+
+def test_a_run_that_began_with_other_keys_or_another_proxy_records_no_failure(tmp_path):
+    code = (
+        'FIRST_WAY=$(way_to_store); eval "$THEN"; (record_failure 403) 2>/dev/null; [ -e backup/problem-due ]'
+    )
+    check(tmp_path, "backup", code, {"SCHEDULED": "due", "backup/credentials": "old", "new": ""}, [
+        ("nothing has changed", {"THEN": ""}, True),
+        ("new keys", {"THEN": "mv new backup/credentials"}, False),
+        ("a proxy", {"THEN": "mv new http-proxy"}, False),
+    ])  # fmt: skip

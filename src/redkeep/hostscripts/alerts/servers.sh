@@ -29,11 +29,19 @@ begin_query() {
     local fd index=$1
     shift
     if [ "${SHARDS[index]}" = - ]; then
-        exec {fd}< <(CLI_OPTIONS=("${TLS_OPTIONS[@]}") && GATE_USER='' GATE_PASSWORD='' query "${ADDRESSES[index]}" PING)
+        exec {fd}< <(CLI_OPTIONS=("${TLS_OPTIONS[@]}") && GATE_USER='' GATE_PASSWORD='' exec_query "${ADDRESSES[index]}" PING)
     else
-        exec {fd}< <(query "${ADDRESSES[index]}" "$@")
+        exec {fd}< <(exec_query "${ADDRESSES[index]}" "$@")
     fi
     ASKED[index]=$fd
+}
+
+# read_without_returns TEXT: sets VALUE. A process of tr, or a replacement in bash, would take several times as long.
+read_without_returns() {
+    local IFS=$'\r'
+    set -f
+    # shellcheck disable=SC2086
+    printf -v VALUE %s $1
 }
 
 # end_queries: sets ANSWERS and STATES of the nodes that were asked.
@@ -43,6 +51,8 @@ end_queries() {
         fd=${ASKED[index]} text=
         IFS= read -r -N $((2 ** 20)) -u "$fd" text
         exec {fd}<&-
+        read_without_returns "$text"
+        text=$VALUE
         read_state "$text"
         ANSWERS[index]=$text STATES[index]=$VALUE
     done
@@ -166,7 +176,9 @@ count_subscribers() {
     LOGGED_IN=
     for index in "${!KEYS[@]}" "${!STATES[@]}"; do
         if [ "${SHARDS[index]}" = - ] || [ "${STATES[index]-}" != up ]; then continue; fi
-        reply=$(query "${ADDRESSES[index]}" PUBSUB NUMSUB redkeep:alerts __sentinel__:hello)
+        if [ "$MODE" != sentinel ] && field_is pubsub_channels 0 "${ANSWERS[index]-}"; then return; fi
+        read_without_returns "$(exec_query "${ADDRESSES[index]}" PUBSUB NUMSUB redkeep:alerts __sentinel__:hello)"
+        reply=$VALUE
         if [[ $reply =~ $offers ]]; then echo "note-offers - yes"; fi
         if [[ -n ${KEYS[index]+yes} && $reply =~ $sentinels ]]; then LOGGED_IN=$((10#${BASH_REMATCH[1]})); fi
         return

@@ -7,9 +7,12 @@ fail() {
 
 # record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/health/backuptimes.py.
 record_failure() {
-    [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
+    if [ -n "${SCHEDULED-}" ] && [ "$(way_to_store)" = "${FIRST_WAY-}" ]; then echo "$*" >"$BASE/backup/problem-$SCHEDULED"; fi
     fail "$@"
 }
+
+# way_to_store: its output changes with the access keys and the proxy. A failure with the former ones is no news.
+way_to_store() { stat -c %i,%Y "$BASE/backup/credentials" "$BASE/http-proxy" 2>/dev/null; }
 
 list_failed() { record_failure "a list of the backups could not be written; the disk for temporary files might be full"; }
 

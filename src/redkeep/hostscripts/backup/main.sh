@@ -81,6 +81,7 @@ umask 077
 BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 [ "${1-}" != ended ] || { "$@"; exit; }
 echo 1000 2>/dev/null >/proc/self/oom_score_adj # when memory runs out, this work dies before a server
+FIRST_WAY=$(way_to_store)
 # shellcheck source=/dev/null
 . "$BASE/backup/settings"
 # shellcheck source=/dev/null

@@ -70,7 +70,10 @@ read_port() {
 }
 
 # query HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
-query() {
+query() { exec_query "$@" | tr -d '\r'; }
+
+# exec_query HOST,PORT COMMAND...: replaces this shell, and leaves the reply's carriage returns in.
+exec_query() {
     local host=${1%,*} port VALUE
     read_port "${1##*,}" "${TLS_CA-}" && port=$VALUE
     shift
@@ -80,7 +83,7 @@ query() {
     else
         GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
             exec "$TIMEOUT" "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
-    fi | tr -d '\r'
+    fi
 }
 
 # set_targets ADDRESSES: splits a list of addresses into the array TARGETS.

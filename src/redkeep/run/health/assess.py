@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RedkeepError
-from redkeep.messages import tr, trn
+from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.checkup import BackupTimes, MigrationStatus
@@ -36,6 +36,7 @@ from redkeep.planning.health.clearclients import clear_client_conditions
 from redkeep.planning.health.clocks import clock_conditions
 from redkeep.planning.health.cuts import with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
+from redkeep.planning.health.drift import counted, drift_fact
 from redkeep.planning.health.hosts import backup_setup_condition, host_conditions, open_port_conditions
 from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.machines import machine_conditions
@@ -289,23 +290,23 @@ def _change_conditions(
     state = replace(state, desired=replace(state.desired, proxies=()))  # proxies have conditions of their own
     # An interrupted restore has changed users and settings on purpose, and apply would let applications in.
     pending = pending_steps(
-        state, _NEVER_AFTER_UPGRADE if deployment.unfinished.upgraded or problem else None
+        state, _NEVER_AFTER_UPGRADE if deployment.unfinished.upgraded or problem else None, as_fact=True
     )
     if not pending and any(node.name not in observed.views for node in state.desired.nodes):
         yield Condition("deployment", title, "unknown", "drift-unknown")
     else:
         # apply would also carry out the edit that waits, or refuse it.
         command = Run("plan" if deployment.hides_edit else "apply")
-        problem = pending and tr("the deployment differs from its file ({pending})", pending=pending)
-        yield Condition.unless(problem, "deployment", title, "drift", Advice("", command))
+        yield Condition.unless(pending, "deployment", title, "drift", Advice("", command))
 
 
-def pending_steps(state: State, actions: Collection[str] | None = None) -> str:
+def pending_steps(state: State, actions: Collection[str] | None = None, *, as_fact: bool = False) -> str:
     """Returns a text such as "3 steps" for what ``apply`` would run. Empty if no step has one of the given ``actions``."""
     try:
         steps = steps_left(state.desired, state.observed)
     except RedkeepError as error:
-        return tr("refused for now: {reason}", reason=error.what)
+        refusal = tr("refused for now: {reason}", reason=error.what)
+        return tr("the deployment differs from its file ({pending})", pending=refusal) if as_fact else refusal
     if not any(actions is None or step.action in actions for step in steps):
         return ""
-    return trn("{count} step", "{count} steps", len(steps))
+    return drift_fact(steps) if as_fact else counted(steps)
