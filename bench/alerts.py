@@ -89,6 +89,8 @@ class _Score:
         checked = self.shop.site.run("check", "--json").json
         kinds = {problem["kind"] for problem in self.shop.site.status()["health"]["problems"]}
         rules = {finding["rule"] for finding in checked["findings"] if finding["severity"] != "info"}
+        if "memory-full" in kinds:  # a full server accepts a write now and then
+            kinds.add("memory-low")
         rows = [TROUBLES[kind] for kind in kinds if TROUBLES[kind].alert is ALERTS.get(alert)]
         shown = any(rules & {*row.rules, *row.explained_by, "deployment-degraded"} for row in rows)
         if not (shown if alert else not kinds and checked["health"]["state"] == "ok"):
@@ -129,7 +131,7 @@ def _trouble(shop: Alerted, mode: str) -> None:
         "node-down",
     )
     step("it starts", lambda: lab.exec(host, f"systemctl start {unit(port)}"), back)
-    step("the memory is full", fill_memory, "memory of .* full", "no-writes")
+    step("the memory is full", fill_memory, "memory of .* full", "memory-full")
     step("keys are deleted", free_memory, back)
     step(
         "a disk is full",
@@ -208,6 +210,7 @@ def _lasting(shop: Alerted, mode: str) -> None:
 
     def pause_replica() -> None:
         send(replica, "CLIENT PAUSE 25000 WRITE")
+        _write_keys(shop)
 
     with repeating(15, pause_replica) as start:
         step("a replica applies no write", start, "stays behind", "out-of-sync")
@@ -257,10 +260,7 @@ def _lasting(shop: Alerted, mode: str) -> None:
 
     def write_and_block_store() -> None:
         shop.on_all(_BLOCK_STORE)
-        with lab.inside("cli"):
-            client = site.client()
-            for number in range(30):
-                client.set(f"key:{number}", "later")
+        _write_keys(shop)
 
     step("the store is away", write_and_block_store, "backups fail on", "backup-failed")
     step("it is back", lambda: shop.on_all(f"nft delete table inet store; {_TAKE_BACKUPS}"), back)
@@ -277,6 +277,14 @@ def _lasting(shop: Alerted, mode: str) -> None:
     shop.unblock(host)
     step("it has room", lambda: lab.disk.free_system(host), back)
     score.report(mode)
+
+
+def _write_keys(shop: Alerted) -> None:
+    """Some in each shard."""
+    with shop.site.lab.inside("cli"):
+        client = shop.site.client()
+        for number in range(30):
+            client.set(f"key:{number}", time.time())
 
 
 def _empty(shop: Alerted) -> None:
@@ -358,10 +366,7 @@ def main() -> None:
         )
         shop.site.run("apply", "--yes", env=CREDENTIALS | shop.urls, timeout=900).ok()
         shop.site.run("backup", "now").ok()
-        with lab.inside("cli"):
-            client = shop.site.client()
-            for number in range(30):
-                client.set(f"key:{number}", number)
+        _write_keys(shop)
         print(f"test messages: {len(shop.news())}", flush=True)
         runs[options.what](shop, mode)
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.live.servers import until
 from tests.terminal import at_terminal
 
 from .alerted import ALERTS, BASE, TOKEN, alerted
@@ -80,6 +81,24 @@ def test_a_failover_and_the_return_of_its_host_are_two_messages(fresh_lab, tmp_p
         assert recovery.startswith("shop: recovered. Answering again: a11:")
         assert bool(site.status()["kept"]) == ("may be missing, because a11:" in recovery)
         assert shop.look() == []
+
+
+def test_a_failover_just_after_a_restore_is_reported(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS)
+    with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
+        site = shop.site
+        site.write(f"mode: sentinel\n{COMMON_SETTINGS}{BACKUP}{ALERTS}")
+        site.run("apply", "--yes", env=CREDENTIALS | shop.urls, timeout=600).ok()
+        site.run("cli", "set", "a", "1").ok()
+        site.run("backup", "now").ok()
+        shop.look()
+        shop.on_all("systemctl stop redkeep-shop-keep.timer")  # no look between the restore and the failover
+        site.run("restore", "--yes", timeout=600).ok()
+        primary = site.primaries()[0]["name"]
+        lab.power_cut(primary.partition(":")[0])
+        until(lambda: primary not in [node["name"] for node in site.primaries()] and site.primaries())
+        (alert,) = shop.look()
+        assert f"took over from {primary}" in alert
 
 
 @pytest.mark.hosts("destroy")

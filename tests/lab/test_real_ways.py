@@ -45,6 +45,8 @@ def test_a_host_behind_a_proxy_sends_alerts_and_stores_backups(fresh_lab, tmp_pa
         assert [each["service"] for each in failed] == ["backups", "alerts", "alerts"], applied.transcript
         assert all("a12" in each["what"] + each["where"] and "http_proxy" in each["next"] for each in failed)
         assert "alerts-failing" in site.run("check").text
+        assert "backups will fail on a12" in site.run("backup", "now").ok().text  # the login has the proxy
+        assert "failed on a12" in site.status()["problems"][0]
 
         lab.exec("a12", "sed -i /http_proxy/d /etc/environment")
         site.write(text + "http_proxy: {env: SHOP_PROXY, hosts: [a12]}")

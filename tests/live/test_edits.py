@@ -142,6 +142,13 @@ def test_one_accepted_risk_does_not_accept_another(sentinel):
     assert sentinel.client().dbsize() >= 8000
 
 
+def test_a_hasty_failover_is_a_risk(sentinel):
+    sentinel.write()
+    sentinel.run.write(sentinel.run.file.read_text().replace("failover: fast", "failover: 200"))
+    assert "second failover" in sentinel.run("plan").text
+    sentinel.run("apply", "--yes").error(4, "second failover", "hasty-failover")
+
+
 def test_settings_that_stop_writes_are_taken_back(sentinel):
     """Most keys have an expiry, so the plan expects this policy to make room. But they are the small ones."""
     for batch in range(30):  # more than the traffic adds before the plan

@@ -27,6 +27,7 @@ from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, warn_of_unreadable
 from redkeep.backup.snapshotsources import snapshot_sources
+from redkeep.backup.timerproof import end_problems
 from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.messages import tr
@@ -40,7 +41,7 @@ from redkeep.planning.budget import load_needs
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.door import begin_change
-from redkeep.run.health.backuptimes import record_problem, record_verified
+from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts
@@ -92,7 +93,7 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
         async with deployment.locked("backup"):  # so that no slots move during the backup
             backup = await take_while_locked(deployment, state, "now", emit)
             if backup.keys is not None:
-                await record_verified(deployment, server_hosts(state), backup.second)
+                await end_problems(deployment, state, backup.second, emit)
             else:
                 with contextlib.suppress(RedkeepError):  # its disk might be full
                     problem = tr("the backup {backup} is not verified", backup=backup.id)
@@ -209,7 +210,7 @@ async def verify(
         stored = {(b.id, b.installation): b for b in await read_backups(deployment, state)}
         verified = stored.get((chosen.id, chosen.installation), chosen)
         if is_newest and verified.verified:
-            await record_verified(deployment, server_hosts(state), verified.second)
+            await end_problems(deployment, state, verified.second, emit)
         return verified
 
 

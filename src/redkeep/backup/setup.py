@@ -25,6 +25,7 @@ from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import read_catalog
 from redkeep.backup.timer import enable_timers_command, remove_timers_command
+from redkeep.backup.timerproof import NO_CONNECTION, advice_for, failure_warning
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.install import runtime
 from redkeep.messages import joined, tr
@@ -36,14 +37,12 @@ from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
 from redkeep.tasks import in_background
-from redkeep.usecases.apply.httpproxy import with_proxy_hint
 from redkeep.usecases.apply.services import Outcome, Secret, Service
 
 #: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
 _SET_UP = "during apply: "
-#: How rclone says that it cannot connect, and that it is not let in.
-_NO_CONNECTION = "dial tcp|proxyconnect|Proxy Authentication"
-_NO_ACCESS = f"StatusCode: 40[137]|{_NO_CONNECTION}"
+#: How rclone says that it is not let in.
+_NO_ACCESS = f"StatusCode: 40[137]|{NO_CONNECTION}"
 
 
 def _any_host_has(state: State, path: str) -> bool:
@@ -196,30 +195,19 @@ async def _store_failed(
     error, host = next(iter(failures.values())), listed(failures)
     if len(failures) > 1:
         error.where = tr("hosts {hosts}", hosts=host)
-    cannot_connect = bool(re.search(_NO_CONNECTION, error.what))
-    if cannot_connect and backup_spec.to.startswith("s3:"):
-        advice = tr(
-            "check that this host can reach the endpoint in backup.to; an internal one works only in its region"
-        )
-        error.next = with_proxy_hint(advice, deployment.spec)
+    error.next = advice_for(error, deployment)
     if len(failures) < len(server_hosts(state)):
         return Outcome("backups", errors=(error,))
     proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
     if not any(isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)):
-        if backup_spec.environment and not cannot_connect:
+        if backup_spec.environment and not re.search(NO_CONNECTION, error.what):
             error.next = tr(
                 "{advice}. At a terminal, {apply} asks for the keys again",
                 advice=error.next,
                 apply=Run("apply").conditional,
             )
         return Outcome("backups", errors=(error,))
-    warning = tr(
-        "warning  backups will fail on {host}: {what}. {next}",
-        host=host,
-        what=error.what,
-        next=error.next,
-    )
-    emit(Note(warning))
+    emit(failure_warning(host, error, deployment))
     return Outcome("backups")
 
 

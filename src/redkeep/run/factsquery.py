@@ -25,7 +25,12 @@ def facts_query(spec: Spec, fleet: Fleet, membership: Membership, host: str) -> 
     paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)] + [layout.damaged_identity]
     paths += [f"{layout.base}/bin/backup", f"{layout.base}/backup/settings", layout.unseen_restore]
     paths += [layout.keep_timed_out, layout.alerts_recipients, layout.alerts_failing, layout.http_proxy]
-    paths += [layout.backup_credentials, layout.backup_proved, layout.backup_problem]
+    paths += [
+        layout.backup_credentials,
+        layout.backup_proved,
+        layout.backup_problem,
+        layout.backup_writes_problem,
+    ]
     paths += [f"/etc/systemd/system/{timer}" for timer in (*layout.backup_timers, layout.keep_timer)]
     if fleet.systemd and "unixsocket" in spec.settings:
         servers = (n.port for n in membership.on(host) if n.kind != "sentinel")

@@ -1,6 +1,7 @@
 """The hosts' look and their marks, against each engine."""
 
 import asyncio
+import re
 import subprocess
 from contextlib import closing
 from dataclasses import replace
@@ -74,6 +75,7 @@ def test_look_and_marks_work_with_full_memory(tmp_path, binary, mode, more):
                 found = {line[0]: line[2:] for line in look(base)}
                 assert found.keys() == {"primary", "memory-full", "no-writes"}
                 assert found["no-writes"] == [f"local:{site.port}", "OOM"]
+                assert re.search(rf"local:{site.port} .* PROBLEM: takes no writes", site.run("status").stdout)
                 asyncio.run(check_marks(Settings.read(base / "alerts")))
                 asyncio.run(check_relay(Settings.read(base / "alerts"), base))
         finally:

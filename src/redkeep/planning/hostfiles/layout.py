@@ -123,6 +123,7 @@ class Layout(Value):
     #: Exist once a backup in the present store is verified, and while the last attempt has failed.
     backup_proved = _Path("{base}/backup/proved")
     backup_problem = _Path("{base}/backup/problem-due")
+    backup_writes_problem = _Path("{base}/backup/problem-writes")
     alerts_script = _Path("{base}/bin/alerts")
     alerts_settings = _Path("{base}/alerts/settings")
     #: The secret URLs (``watch/hosts/recipients.py``).
