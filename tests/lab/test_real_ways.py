@@ -45,15 +45,18 @@ def test_a_host_behind_a_proxy_sends_alerts_and_stores_backups(fresh_lab, tmp_pa
         assert [each["service"] for each in failed] == ["backups", "alerts", "alerts"], applied.transcript
         assert all("a12" in each["what"] + each["where"] and "http_proxy" in each["next"] for each in failed)
         assert "alerts-failing" in site.run("check").text
-        assert "backups will fail on a12" in site.run("backup", "now").ok().text  # the login has the proxy
+        assert "backups will fail on a12" in site.run("backup", "now").ok().stderr  # the login has the proxy
         assert "failed on a12" in site.status()["problems"][0]
 
         lab.exec("a12", "sed -i /http_proxy/d /etc/environment")
         site.write(text + "http_proxy: {env: SHOP_PROXY, hosts: [a12]}")
-        wrong = site.run("apply", "--yes", env={"SHOP_PROXY": PROXY.replace("pr0", "pro")}, timeout=600)
-        assert wrong.status == 1
+        assert "To do it: redkeep apply" in site.run("plan", env={"SHOP_PROXY": PROXY}).text
+        mistyped = {"SHOP_PROXY": PROXY.replace("pr0", "pro")}
+        wrong = site.run("apply", "--yes", "--json", env=mistyped, timeout=600)
+        assert (wrong.status, wrong.json["not_set_up"][0]["what"]) == (1, "the HTTP proxy refuses the login")
         assert "xyPassw0rd" not in wrong.transcript
         assert site.run("apply", "--yes", "--json", env={"SHOP_PROXY": PROXY}).ok().json["problems"] == []
+        assert "a12 keeps its previous HTTP proxy" in site.run("apply", "--yes", env=mistyped).stderr
         site.run("plan", "--check").ok()
         assert "alerts-failing" not in site.run("check").text
         search = (

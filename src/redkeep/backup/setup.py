@@ -31,7 +31,7 @@ from redkeep.install import runtime
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.planning.derive import State
 from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session
@@ -111,15 +111,16 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     await _prepare_restores(deployment, state, emit)
     names = server_hosts(state)
     reading = asyncio.ensure_future(read_catalog(as_timer(deployment, names[0]), owner))
-    if failures := await _try_store(deployment, state, reading, owner, emit):
-        return await _store_failed(deployment, state, failures, emit)
-    catalog = reading.result()
+    failures = await _try_store(deployment, state, reading, owner, emit)
     # The timers' runs have failed for the same reason.
     pattern = "^" if has_new_keys else f"^{_SET_UP}|{_NO_ACCESS}"
     forget = (
         f"cd {shlex.quote(layout.base)}/backup && grep -Els {shlex.quote(pattern)} problem-* | xargs -r rm -v"
     )
     results = await asyncio.gather(*(deployment.fleet.hosts[name].run(forget, check=False) for name in names))
+    if failures:
+        return await _store_failed(deployment, state, failures, emit)
+    catalog = reading.result()
     mended = has_new_keys or (never_worked and any(result.stdout for result in results))
     had_settings = _any_host_has(state, layout.backup_settings)
     return Outcome(
@@ -192,23 +193,29 @@ async def _store_failed(
     for name, each in failures.items():
         with contextlib.suppress(RedkeepError):
             await record_problem(deployment, name, f"{_SET_UP}{each.what}")
-    error, host = next(iter(failures.values())), listed(failures)
-    if len(failures) > 1:
-        error.where = tr("hosts {hosts}", hosts=host)
-    error.next = advice_for(error, deployment)
-    if len(failures) < len(server_hosts(state)):
-        return Outcome("backups", errors=(error,))
+    causes = by_key((advice_for(error, deployment), name) for name, error in failures.items())
     proofs = (deployment.fleet.hosts[name].read(layout.backup_proved) for name in server_hosts(state))
-    if not any(isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)):
-        if backup_spec.environment and not re.search(NO_CONNECTION, error.what):
+    has_worked = any(
+        isinstance(proof, bytes) for proof in await asyncio.gather(*proofs, return_exceptions=True)
+    )
+    fails_for_all = len(failures) == len(server_hosts(state))
+    errors = []
+    for advice, names in causes.items():
+        error = failures[names[0]]
+        if has_worked and fails_for_all:
+            emit(failure_warning(listed(names), error, deployment))
+            continue
+        error.next = advice
+        if len(names) > 1:
+            error.where = tr("hosts {hosts}", hosts=listed(names))
+        if fails_for_all and backup_spec.environment and not re.search(NO_CONNECTION, error.what):
             error.next = tr(
                 "{advice}. At a terminal, {apply} asks for the keys again",
-                advice=error.next,
+                advice=advice,
                 apply=Run("apply").conditional,
             )
-        return Outcome("backups", errors=(error,))
-    emit(failure_warning(host, error, deployment))
-    return Outcome("backups")
+        errors.append(error)
+    return Outcome("backups", errors=tuple(errors))
 
 
 def _warn_of_modules(catalog: Catalog, state: State, emit: Emit) -> None:

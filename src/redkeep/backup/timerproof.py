@@ -21,6 +21,8 @@ NO_CONNECTION = "dial tcp|proxyconnect|Proxy Authentication"
 
 def advice_for(error: RedkeepError, deployment: Session) -> str:
     """For an error of the store."""
+    if deployment.spec.http_proxy and re.search("StatusCode: 40[17]", error.what):
+        return with_proxy_hint(error.next, deployment.spec)
     if not (re.search(NO_CONNECTION, error.what) and applied_settings(deployment).to.startswith("s3:")):
         return error.next
     advice = tr(

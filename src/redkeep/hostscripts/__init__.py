@@ -12,6 +12,7 @@
 - ``aof/`` has the layout of an append-only file, and finds failed writes, holes and torn transactions in it.
 - ``alerts/`` looks for trouble every minute, if the hosts send alerts.
 - ``asunit.sh`` runs a proof with the environment and sandbox of a unit.
+- ``proxylogin.sh`` asks an HTTP proxy whether it accepts a login.
 - ``socketrelay.sh`` reaches a Unix socket that the SSH user may not open.
 - ``lock.sh`` holds the operator's lock.
 - ``facts/`` and ``logs/`` read the state of a host and its servers. They change nothing.

@@ -46,3 +46,10 @@ def test_a_password_in_the_file_is_refused_and_not_quoted(form):
 def test_an_incomplete_section_is_refused(section):
     with pytest.raises(SpecError, match="http_proxy"):
         load(FILE + section)
+
+
+@pytest.mark.parametrize("typed", ["$SHOP_PROXY", "${SHOP_PROXY}", "SHOP_PROXY"])
+def test_a_variable_is_no_host_name(typed):
+    with pytest.raises(SpecError) as raised:
+        load(FILE + typed)
+    assert "http_proxy: {env: SHOP_PROXY}" in raised.value.next

@@ -106,10 +106,13 @@ def plan_text(
     elif is_new:
         heading += tr(", a new deployment")
     elif not has_work:
-        heading += tr(", nothing to do")
+        heading += tr(", no steps for the servers") if planned.pending else tr(", nothing to do")
     parts = [heading]
+    changes = [change.text for change in planned.changes]
+    if not has_work and (others := [line for line in planned.pending if line not in changes]):
+        parts.append(tr("\nLeft for apply:\n") + bullets(others))
     if planned.changes:
-        parts.append(tr("\nChanges in the file:\n") + bullets(change.text for change in planned.changes))
+        parts.append(tr("\nChanges in the file:\n") + bullets(changes))
     if planned.data:
         parts.append(tr("\nWhat becomes of the data:\n") + bullets(planned.data))
     if planned.applications and not asked_next:
@@ -182,9 +185,10 @@ def plan_text(
     ]:
         parts.append(tr("\nNotes:\n") + bullets(notes))
     if not everything and not before_question and not planned.blocked:
+        is_due = (has_work or planned.pending) and not planned.restoring
         parts.append(
             tr("\nEvery detail: {plan}", plan=Run("plan", "--all"))
-            + (tr(". To do it: {apply}", apply=Run("apply")) if has_work and not planned.restoring else "")
+            + (tr(". To do it: {apply}", apply=Run("apply")) if is_due else "")
         )
     return joined("\n", parts)
 

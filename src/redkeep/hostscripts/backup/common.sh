@@ -83,7 +83,10 @@ store_failed() {
     local error brief
     error=$(store_error)
     # shellcheck disable=SC2001
-    brief=$(echo "$error" | sed 's/.*\(StatusCode: 40[13]\),.*, api error /\1, /')
+    brief=$(echo "$error" | sed 's/.*\(StatusCode: 40[137]\),.*, api error /\1, /')
+    if [[ -e $BASE/http-proxy && $error =~ StatusCode:\ 40[17]|Proxy\ Authentication|:\ Unauthorized$ ]]; then
+        record_failure "the HTTP proxy or the backup store refuses the login: $brief"
+    fi
     case $error in
         *InvalidAccessKey* | *SignatureDoesNotMatch* | *'StatusCode: 401'*)
             record_failure "the backup store refuses the access key: $brief"

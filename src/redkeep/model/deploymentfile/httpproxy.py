@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import Annotated, Any
 from urllib.parse import quote, unquote, urlsplit
@@ -22,14 +23,11 @@ def proxy_url(text: str) -> str:
     login, _, place = rest.rpartition("@")
     with suppress(ValueError):
         parts = urlsplit(f"//{place.rstrip('/')}")
-        is_plain = (
-            place.isascii() and place.isprintable() and " " not in place and parts.netloc == place.rstrip("/")
-        )
+        is_plain = re.fullmatch(r"[\w.:\[\]-]+/*", place, re.ASCII)
         if scheme.lower() in ("http", "https") and is_plain and parts.hostname and parts.port != 0:
             escaped = ":".join(quote(unquote(part), safe="") for part in login.split(":", 1))
-            port = (
-                "" if parts.port else ":443" if scheme.lower() == "https" else ":80"
-            )  # curl would take 1080
+            # Without a port, curl would take 1080.
+            port = "" if parts.port else ":443" if scheme.lower() == "https" else ":80"
             return f"{scheme.lower()}://{escaped and escaped + '@'}{parts.netloc.rstrip(':')}{port}"
     return ""
 
@@ -40,6 +38,9 @@ def _validate_url(value: str) -> str:
             tr("a proxy's password must not be written in this file"),
             tr("write http_proxy: {env: SHOP_PROXY}; apply then asks for the URL"),
         )
+    if variable := re.fullmatch(r"\$\{?(\w+)\}?|([A-Z][A-Z0-9_]*)", value.strip()):
+        advice = tr("for a variable, write {key}", key=f"http_proxy: {{env: {variable[1] or variable[2]}}}")
+        raise BadValue(tr("not the URL of an HTTP proxy"), advice)
     if not (url := proxy_url(value)):
         raise BadValue(tr("not the URL of an HTTP proxy"), tr("write http://HOST:PORT"))
     return url

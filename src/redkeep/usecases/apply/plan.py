@@ -304,7 +304,7 @@ def plan_report(
     restore, _ = restore_status(deployment.unfinished, observed)
     limit = memory_limit(spec, state.placement, observed.facts, running_limit(spec, observed))
     notes = plan_notes(deployment, state, steps, hosts_with_old_servers, existing=existing)
-    is_due = not (existing and steps) or deployment.edit.touches("backup")
+    is_due = not (existing and steps) or deployment.edit.touches("backup", "maxmemory")
     return PlanReport(
         spec=spec,
         plan=steps,
