@@ -148,7 +148,7 @@ def _trouble(shop: Alerted, mode: str) -> None:
         "has lost a verified",
         "backup-lost",
     )
-    step("the timers take a new backup", lambda: [shop.on_all(_TAKE_BACKUPS) for _ in range(2)], back)
+    step("backup now", lambda: site.run("backup", "now").ok(), back)
     effect = "takes no writes" if mode == "standalone" else "took over"
     step(
         "a primary's host loses power",

@@ -64,11 +64,16 @@ def test_when_a_backup_is_overdue(bash, ages, variables, expected):
     assert bash("look_at_backups '' | grep -v ^note- | cut -d ' ' -f 3", **variables) == expected
 
 
-def test_a_lost_backup_that_was_replaced_at_once_is_reported_once(bash):
-    bash(f"touch -d @{NOW - 30} backup/lost; echo {NOW - 20} >backup/proved")
-    assert (line := bash("look_at_backups ''")).startswith("backup-lost")
+def test_a_lost_backup_that_was_replaced_counts_as_long_as_in_status(bash):
+    def look(age, seen=""):
+        bash(f"touch -d @{NOW - age} backup/lost; echo {NOW - 20} >backup/proved")
+        return bash("look_at_backups ''", SEEN=seen)
+
+    assert (line := look(30)).startswith("backup-lost")
+    assert look(86_399, line).startswith("backup-lost")
+    assert look(86_400, line) == ""
+    bash("rm backup/lost")  # as backup now does
     assert bash("look_at_backups ''", SEEN=line) == ""
-    assert bash("look_at_backups ''") == ""
 
 
 @pytest.mark.parametrize(("command", "held"), [("restart", "held"), ("backup", ""), ("reshard", "")])

@@ -4,7 +4,7 @@
 HEARSAY_SECONDS=960
 # After a pause, the backup timers get this time to catch up.
 CATCH_UP_SECONDS=600
-# A loss of this age is reported once, even if the hosts have taken a new backup at once.
+# For this time, a loss of backups explains failed runs, even if the hosts have taken a new backup at once.
 LOSS_SECONDS=900
 
 # look_at_disks LINES
@@ -45,9 +45,20 @@ backups_fail() {
     [ -e "$folder/problem-due" ] && [ $(($(stat -c %Y "$folder/problem-due") - since)) -ge "$BACKUP_FAILED_LASTS_S" ]
 }
 
+# look_at_loss PROVED: a loss counts as long as in `redkeep status`. Succeeds while it explains other trouble of backups.
+look_at_loss() {
+    local is_replaced=yes
+    read_time "$BASE/backup/lost"
+    # Another host can have begun the new backup up to one run of the timers before this one has missed the old one.
+    if [ "$VALUE" -gt $(($1 + 300)) ]; then is_replaced=; fi
+    if [[ -z $is_replaced || $((NOW - VALUE)) -lt $BACKUP_LOST_COUNTS_S ]]; then echo "backup-lost - $VALUE"; fi
+    [[ -z $is_replaced || $((NOW - VALUE)) -lt $LOSS_SECONDS ]]
+}
+
 # look_at_backups LINES
 look_at_backups() {
     local folder=$BASE/backup cause='' AWAKE=$AWAKE proved since=0 limit=$((BACKUP_OVERDUE_INTERVALS * BACKUP_EVERY)) file
+    local is_lost=
     # The runs of a host without its server fail, while another host does its share.
     if [[ $1$SEEN == *"node-down $HOST:"* || $1$SEEN == *no-writes* ]]; then
         repeat_line backup-overdue -
@@ -56,10 +67,13 @@ look_at_backups() {
         repeat_line backups-stopped "$HOST"
         return
     fi
+    read_time "$folder/proved"
+    proved=$VALUE
+    if look_at_loss "$proved"; then is_lost=yes; fi
     # These two are the cause if a backup becomes overdue.
     if ! timers_run && has_lasted backups-stopped "$HOST" "$BACKUP_NOT_RUNNING_LASTS_S"; then
         cause="backups-stopped $HOST timers"
-    elif [[ $SEEN != *backup-overdue* && $SEEN != *backup-lost* ]] && backups_fail; then
+    elif [[ $SEEN != *backup-overdue* && -z $is_lost ]] && backups_fail; then
         cause="backup-failed - $HOST"
     elif was_seen backups-stopped "$HOST"; then
         AWAKE=$NOW
@@ -68,19 +82,8 @@ look_at_backups() {
         AWAKE=$VALUE
         repeat_line note-resumed -
     fi
-    if [ -n "$cause" ]; then
-        echo "$cause"
-        repeat_line backup-overdue -
-        repeat_line backup-lost -
-        return
-    fi
-    read_time "$folder/proved"
-    proved=$VALUE
-    read_time "$folder/lost"
-    if [[ $SEEN == *backup-lost* ]]; then : >"$WORK/loss-seen"; fi
-    # Another host can have begun the new backup up to one run of the timers before this one has missed the old one.
-    if [ "$VALUE" -gt $((proved + 300)) ] || [[ $folder/lost -nt $WORK/loss-seen && $((NOW - VALUE)) -lt $LOSS_SECONDS ]]; then
-        echo "backup-lost - $VALUE"
+    if [ -n "$cause" ]; then echo "$cause"; fi
+    if [ -n "$cause$is_lost" ]; then
         repeat_line backup-overdue -
         return
     fi

@@ -16,7 +16,6 @@
 #   times     the end of the last run, and the time of the first look after a pause
 #   planned   the primaries after the last command
 #   held      since when which news waits for the end of a planned change
-#   loss-seen its time is that of the last look after a lost backup was passed on
 #   done      exists unless deliver.py has work left
 # SC2153: the settings file assigns these variables.
 # shellcheck disable=SC2153

@@ -291,7 +291,9 @@ TROUBLES: dict[Kind, TroubleKind] = {
             is_repeated=False,
             by_watch=True,
             noticed_within_s=1200,
-        )
+        ),
+        # Older backups can be gone too. So it counts for this time, unless ``backup now`` ends it.
+        limits={"counts_s": 86400},
     ),
     "backup-store-unseen": TroubleKind("no backup has failed yet; the next one that does gives a message"),
     "backup-unknown": TroubleKind("only this computer fails to read the records", explained_by=_BACKUP_RULES),

@@ -19,6 +19,7 @@ from redkeep.model.checkup import BackupTimes
 from redkeep.model.files import RemoteFile
 from redkeep.model.runningbackup import RunningBackup
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
+from redkeep.model.troubles import limit_of
 from redkeep.planning.derive import State
 from redkeep.planning.health.clocks import MAX_CLOCK_ERROR_S, wrong_by
 from redkeep.run.session import Session
@@ -26,8 +27,6 @@ from redkeep.state.secrets.passwords import BACKUP
 
 #: Without systemd, the script counts as scheduled for this number of seconds after a run. It should run every 300.
 _SCHEDULER_SILENCE_S = 900
-#: A loss of backups is a problem for this number of seconds, unless ``backup now`` ends it.
-_LOSS_COUNTS_S = 86400
 #: What ``check_clock`` in ``backup/clock.sh`` records.
 _WRONG_TIMESTAMPS = re.compile(r"the clock of \S+ was ahead; (\S+) writes wrong timestamps ")
 
@@ -120,11 +119,12 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     other_store = [
         host for host, record in sorted(states.items()) if record.get("store", "") not in ("", wanted)
     ]
+    loss_counts = 0 <= limit - lost < limit_of("backup-lost", "counts_s")
     return BackupTimes(
         snapshot=snapshot,
         running=running,
         looked=looked or None,
-        lost=lost if 0 <= time.time() + MAX_CLOCK_ERROR_S - lost < _LOSS_COUNTS_S else None,
+        lost=lost if loss_counts else None,
         missing_programs={host: record["missing"] for host, record in states.items() if "missing" in record},
         is_known=any(node.host in states for node in state.desired.servers),
         is_complete=all(node.host in states for node in state.desired.servers),
