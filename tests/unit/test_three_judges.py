@@ -55,6 +55,8 @@ def status_and_check(look, fields, **facts):
     host = replace(FACTS, last_look=tuple(tuple(line.split()) for line in look), **facts)
     observed = Observed({"a": host}, {PRIMARY: server.view})
     health = Health((*limit_conditions(observed), *loop_conditions(observed)))
+    for problem in health.problems:
+        assert TROUBLES[problem.kind].rules or problem.by_hand, "check would advise apply"
     findings = run_rules(
         replace(checkup(server), health=health, hosts={"a": HostView(host, "")})
     ).report.findings
@@ -95,6 +97,11 @@ def test_a_disk(tmp_path, free, size, data, was_reported, is_low):
     look = call("alerts", code, folder=tmp_path, HOST="a", SEEN=seen, **shell_limits())[1].splitlines()
     judged = status_and_check(look, {"used_memory": data, "maxmemory": 0}, disk_free=free, disk_size=size)
     assert_agreement("disk-low" * is_low, look, *judged)
+
+
+def test_every_threshold_has_readings():
+    read = {kind for kind, *_ in READINGS.values()} | {"disk-low"}
+    assert {kind for kind, row in TROUBLES.items() if "begins" in row.limits} <= read
 
 
 def test_every_kind_has_an_alert_or_a_reason():

@@ -24,6 +24,7 @@ REQUIRED = (
         "messages/",
         "model/deploymentfile/",
         "model/events.py",
+        "model/troubles/",
         "planning/",
         "run/",
         "state/",
