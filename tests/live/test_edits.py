@@ -142,6 +142,17 @@ def test_one_accepted_risk_does_not_accept_another(sentinel):
     assert sentinel.client().dbsize() >= 8000
 
 
+def test_check_does_not_advise_to_save_a_foreign_primary(tmp_path):
+    with (
+        deployed(tmp_path, "replicas: 1\n", count=2) as site,
+        running(available()[-1], tmp_path / "stray") as stray,
+    ):
+        site.admin(site.servers[1]).replicaof("127.0.0.1", stray.port)
+        findings = site.run("check", "--json").json["findings"]
+        (finding,) = (each for each in findings if each["rule"] == "replication-not-persisted")
+        assert finding["fix"].strip() == "redkeep apply"
+
+
 def test_a_hasty_failover_is_a_risk(sentinel):
     sentinel.write()
     sentinel.run.write(sentinel.run.file.read_text().replace("failover: fast", "failover: 200"))

@@ -68,6 +68,7 @@ def assert_agreement(kind, look, kinds, rules):
     assert [line.split()[0] for line in look] == ([TROUBLES[kind].alert.name] if kind else [])
     assert kinds == ([kind] if kind else [])
     assert len(rules) == len(kinds), rules
+    assert kind != "resync-loop" or rules == [kind]  # only that rule names the cause
 
 
 @pytest.mark.parametrize("name", READINGS)

@@ -146,6 +146,9 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
             groups[tr("it was started without a configuration file")].append(node)
     for evidence, nodes in groups.items():
         files = listed(n.process.config_file for n in nodes if n.process and n.process.config_file)
+        saves = [cli(checkup, node, "CONFIG", "REWRITE") for node in nodes]
+        # In a deployment, a replica of a foreign server is wrong, and its file is right.
+        is_astray = checkup.health and not checkup.migration and not any(map(checkup.primary_of, nodes))
         yield FindingDraft(
             listed(nodes),
             tr(
@@ -153,12 +156,14 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
                 evidence=evidence,
                 files=files or "INFO server: config_file",
             ),
-            [cli(checkup, node, "CONFIG", "REWRITE") for node in nodes]
+            (Run("apply") if is_astray else saves)
             if files
             else tr(
                 "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE"
             ),
-            repairs=[partial(save_replicaof, node) for node in nodes if evidence == no_replicaof],
+            repairs=[
+                partial(save_replicaof, node) for node in nodes if evidence == no_replicaof and not is_astray
+            ],
         )
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
 from redkeep.doctor.rules.replication import MAX_BACKLOG_BYTES
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Engine, oldest_that_reads
@@ -90,6 +90,7 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
         ]
         syncs = number(view.info.get("sync_full"))
         if not syncs or (view.replicas and all(map(_is_in_first_attempt, waiting))):
+            yield from _counted_by_hosts(checkup, primary, view)
             continue
         nodes = (primary, *waiting)
         errors = [(node, error) for node in nodes if (error := _last_sync_error(node))]
@@ -126,7 +127,35 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
                 about=nodes,
             )
         else:
-            yield from _repeated_syncs(checkup, primary, view, waiting, syncs)
+            drafts = [*_repeated_syncs(checkup, primary, view, waiting, syncs)]
+            yield from drafts or _counted_by_hosts(checkup, primary, view)
+
+
+def _counted_by_hosts(checkup: Checkup, primary: Node, view: NodeView) -> Iterator[FindingDraft]:
+    """Each of these full syncs succeeds, and the link breaks afterwards."""
+    for problem in checkup.health.problems if checkup.health else ():
+        if (problem.kind, problem.node) != ("resync-loop", primary.name):
+            continue
+        if any(map(_BUFFER_OVERRUN.search, primary.log.lines if primary.log else ())):
+            limit, _ = _buffer_limits(primary)
+            cause = tr(
+                "it disconnects them at client-output-buffer-limit, {limit} (its log)", limit=human(limit)
+            )
+            fix = _larger_buffers_fix(checkup, primary, view, limit)
+        else:
+            cause = tr("after a broken link, its backlog no longer has the writes that they lack")
+            fix = tr("raise settings.repl-backlog-size. The logs of both sides say why the link breaks")
+        yield FindingDraft(primary.name, joined(": ", (problem.fact, cause)), fix)
+
+
+def _buffer_limits(primary: Node) -> tuple[int, int]:
+    """Returns the hard limit for replicas, and the lower one of the hard and the soft limit."""
+    # For each class of clients, the setting has a hard limit, a soft limit and seconds. The limits are in bytes, and
+    # 0 means no limit: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
+    words = (primary.setting("client-output-buffer-limit") or "").split()
+    index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
+    limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
+    return limit, min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
 
 
 def _repeated_syncs(
@@ -140,12 +169,7 @@ def _repeated_syncs(
     too_many = syncs >= len(view.replicas) + _EXTRA_SYNCS and (waiting or number(disconnects))
     if not too_many and not (error and error.re is _BUFFER_OVERRUN):
         return
-    # For each class of clients, the setting has a hard limit, a soft limit and seconds. The limits are in bytes, and
-    # 0 means no limit: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
-    words = (primary.setting("client-output-buffer-limit") or "").split()
-    index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
-    limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
-    lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
+    limit, lowest = _buffer_limits(primary)
     started = tr("{syncs} full syncs were started (sync_full)", syncs=syncs)
     if error or (number(view.info.get("used_memory_peak")) >= lowest and disconnects != "0"):
         evidence = tr(

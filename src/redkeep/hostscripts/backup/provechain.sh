@@ -44,6 +44,7 @@ prove_chain() {
 # require_stored_chain NAME/ID FOLDER: ends the script unless the store has the bytes of the files in FOLDER.
 require_stored_chain() {
     if ! cmp -s <(store cat "backup:chains/$1/base.rdb.gz" | gzip -dc) "$2"/*.rdb; then
+        if grep -qE 'StatusCode: (40[17]|5)|dial tcp|proxyconnect' "$TEMP/store.log"; then store_failed; fi
         record_failure "the base of chain $1 is not in the store as the server wrote it: $(store_error)"
     fi
     if ! cmp -s -n "$(command_bytes "$2")" <(appended "$1") <(cd "$2" && command_files . | xargs cat); then

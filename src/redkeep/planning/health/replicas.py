@@ -58,7 +58,9 @@ def loop_conditions(observed: Observed) -> Iterator[Condition]:
     for name, view in observed.views.items():
         if view.role == "primary" and is_reported(observed, "resync-loop", name):
             fact = tr("the replicas of {node} copy all its data again and again", node=name)
-            yield Condition("nodes", tr("replicas stay in sync"), "no", "resync-loop", fact, (for_the_fix(),))
+            yield Condition(
+                "nodes", tr("replicas stay in sync"), "no", "resync-loop", fact, (for_the_fix(),), node=name
+            )
 
 
 def lag_condition(name: str, behind: int, gain_per_second: float) -> Condition:

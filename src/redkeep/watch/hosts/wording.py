@@ -27,8 +27,14 @@ def wording(texts: Texts, settings: Settings, news: Sequence[Trouble], look: Seq
         *silent_hosts(settings, look)
     }
     on_dead = [each for each in look if each.alert is NODE_DOWN and host_in(each.subject) in dead]
+    said = {each.key for each in (*news, *on_dead)}
+    outages = {(each.subject, each.values[1]) for each in look if each.alert is NO_WRITES}
     lasting = [
-        each for each in look if each.alert.is_repeated and each.key not in {n.key for n in (*news, *on_dead)}
+        each
+        for each in look
+        if each.alert.is_repeated
+        and each.key not in said
+        and (each.subject, each.alert.outage) not in outages
     ]
     bad, good = [*_facts(texts, settings, begun + on_dead)], [*_recoveries(texts, settings, ended)]
     is_recovery = bool(ended) and all(each.alert in (FAILOVER, MISSING_WRITES, CANNOT_SEND) for each in begun)
