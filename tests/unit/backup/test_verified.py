@@ -50,9 +50,9 @@ def records(monkeypatch, **results):
     monkeypatch.setattr(create, "open_for_backup", lambda *_: nullcontext(session))
     monkeypatch.setattr(create, "server_hosts", lambda _: ["a"])
     monkeypatch.setattr(create, "script_on", Mock())
-    for name in ("verified", "problem"):
+    for function, name in ("end_problems", "verified"), ("record_problem", "problem"):
         monkeypatch.setattr(
-            create, f"record_{name}", AsyncMock(side_effect=lambda *_, name=name: recorded.append(name))
+            create, function, AsyncMock(side_effect=lambda *_, name=name: recorded.append(name))
         )
     for name, result in results.items():
         monkeypatch.setattr(
