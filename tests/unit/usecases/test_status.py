@@ -15,7 +15,7 @@ from redkeep.model.checkup import BackupTimes
 from redkeep.model.engine import Engine, Version
 from redkeep.model.health import Advice, Condition
 from redkeep.model.kept import KeptCopy
-from redkeep.model.topology import NodeView, Observed, Unreachable
+from redkeep.model.topology import Address, NodeView, Observed, Unreachable
 from redkeep.planning.health.nodes import node_conditions
 from redkeep.planning.recovery import outage_after_promotion
 from redkeep.run.health.postponed import Postponing
@@ -38,6 +38,19 @@ def test_status_reports_two_primaries_as_a_problem() -> None:
     nodes = tuple(NodeStatus.of(name, name[:2], name, view) for name, view in views.items())
     text = _text(Status("shop", "sentinel", "redis 7.0.15", "degraded", nodes), desired.spec)
     assert text.count("one of 2 primaries") == 2, text
+
+
+def test_a_replica_is_in_sync_only_if_it_was_compared_with_its_primary() -> None:
+    desired, observed = (
+        desired_of(WITH_SENTINELS, WITH_SENTINELS_UP),
+        observe(WITH_SENTINELS, WITH_SENTINELS_UP),
+    )
+    stray = desired.servers[-1].name
+    view = replace(observed.views[stray], primary=Address("203.0.113.9", 6379))
+    observed = Observed(observed.hosts, {**observed.nodes, stray: view})
+    nodes = tuple(_node_status(node, desired, observed) for node in desired.servers)
+    text = _text(Status("shop", "sentinel", "redis 7.0.15", "degraded", nodes), desired.spec)
+    assert (text.count("in sync"), text.count("lag unknown")) == (1, 1), text
 
 
 def with_one_replica_left():

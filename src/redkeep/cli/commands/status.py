@@ -253,7 +253,9 @@ def _state_cell(node: NodeStatus, nodes: Sequence[NodeStatus], mode: str) -> str
     # if the primary's host loses power, the replica still reports its link as up for a minute
     if any(n.name == node.primary and n.role == "unreachable" for n in nodes):
         return tr("its primary does not answer")
-    behind = node.lag_bytes or 0
+    behind = node.lag_bytes
+    if behind is None:  # its primary is none of the servers that answered
+        return tr("linked, lag unknown")
     return (
         tr("{behind} behind", behind=human(behind))
         if node.behind or behind > _NORMAL_LAG_BYTES
