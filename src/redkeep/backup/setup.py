@@ -41,6 +41,8 @@ from redkeep.usecases.apply.services import Outcome, Secret, Service
 
 #: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
 _SET_UP = "during apply: "
+#: A host that needs longer to store a small file cannot reach the store. The next host does not wait for it.
+_TURN_S = 15.0
 #: How rclone says that it is not let in.
 _NO_ACCESS = f"StatusCode: 40[137]|{NO_CONNECTION}"
 
@@ -165,8 +167,6 @@ async def _try_store(
     ``reading`` runs on the first host. Returns host -> its error.
     """
     section, names = applied_settings(deployment), server_hosts(state)
-    # Only S3 replaces a file in one step.
-    turn = contextlib.nullcontext() if section.to.startswith("s3:") else asyncio.Lock()
     failures = {}
 
     async def try_from(name: str) -> None:
@@ -176,12 +176,17 @@ async def _try_store(
                 for text in owner_notices(catalog, section.every, time.time()):
                     emit(Note(text))
                 _warn_of_modules(catalog, state, emit)
-            async with turn:
-                await as_timer(deployment, name).run("announce")
+            await as_timer(deployment, name).run("announce")
         except RedkeepError as error:
             failures[name] = error
 
-    await asyncio.gather(*map(try_from, names))
+    # One after the other: rclone reads a file's size and hash back, and deletes it if another host has just replaced it.
+    async with contextlib.AsyncExitStack() as stack:
+        tries = []
+        for name in reversed(names):  # the first host is still reading
+            tries += await stack.enter_async_context(in_background(try_from(name)))
+            await asyncio.wait(tries[-1:], timeout=_TURN_S)
+        await asyncio.gather(*tries)
     return {name: failures[name] for name in names if name in failures}
 
 
