@@ -398,6 +398,8 @@ def _stream(info: dict[str, Any]) -> dict[str, Any]:
 
 #: How much a time may differ that is not exact. It is far less than the distance between any two times of the data set.
 _SLACK_MS = 60_000
+#: Redis 6.2 logs the time that a moved key has left. So its expiry moves by all the time until that file is loaded.
+_EXPIRY_SLACK_MS = 900_000
 
 
 def differences(
@@ -419,7 +421,8 @@ def differences(
         if path[-1] in ignore or (logged and path[-1] == "groups" and path[1][1] == UNLOGGED):
             return
         if isinstance(a, _Time) and isinstance(b, _Time):
-            if abs(a.ms - b.ms) > (0 if a.exact and b.exact and not relative_expiry else _SLACK_MS):
+            slack = _EXPIRY_SLACK_MS if relative_expiry else 0 if a.exact and b.exact else _SLACK_MS
+            if abs(a.ms - b.ms) > slack:
                 found.append(f"{path}: {a.ms} became {b.ms}")
         elif isinstance(a, dict) and isinstance(b, dict):
             for name in a.keys() | b.keys():
