@@ -54,6 +54,7 @@
   pages:
     - docs/edits.md
     - docs/update.md
+    - docs/window.md
     - docs/change.md
     - docs/grow.md
 - en: Migrate and take over

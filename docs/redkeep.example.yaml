@@ -110,6 +110,11 @@ alerts:
   language: en                       # en | zh
   from: hosts                        # the hosts send alerts themselves. Default: only redkeep watch sends them
 
+# The hosts install fixes by themselves, one at a time (docs/window.md). Needs alerts from the hosts.
+updates:
+  window: "Sun 03:00-05:00 +08:00"   # days, hours and time zone. Default: nothing happens by itself
+  reboot: true                       # also reboot a host whose system asks for it. Default: false
+
 # Only if the hosts reach the bucket and the recipients through an HTTP proxy (docs/alerts.md).
 http_proxy:
   env: SHOP_PROXY                 # holds http://USER:PASSWORD@HOST:PORT. Without a password: url: http://HOST:PORT

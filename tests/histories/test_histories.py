@@ -47,6 +47,7 @@ LEFT_OUT_KEYS = {
         ["http_proxy", "http_proxy.url", "http_proxy.env", "http_proxy.hosts", "http_proxy.direct"],
         "the store of the histories is a folder",
     ),
+    **dict.fromkeys(["updates", "updates.window", "updates.reboot"], "it needs alerts.from"),
     "adopted": "init --from writes it, with origin=takeover",
 }
 

@@ -32,8 +32,9 @@ MAY_SLEEP = {
     "paces work": """keys/comparing migrate/copy/lastcopy run/slotmoves/keymover run/slotmoves/transfer
         run/steps/sentinelswitchover run/steps/switchover""",
     "repeats a failed request a few times": "backup/choosing hosts/ssh keys/primaries observe/visits watch/notify",
-    "has no operator to speak to, and has a time limit": "watch/hosts/deliver",
-    "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team state/lock",
+    "has no operator to speak to, and has a time limit": """watch/hosts/deliver watch/window/reports
+        watch/window/round watch/window/turn""",
+    "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team state/lock watch/window/board",
     "has no event loop, and has a time limit": "rescue/databases/server run/jobs/worker",
 }
 

@@ -14,11 +14,13 @@ if TYPE_CHECKING:
 
 
 def decisions(planned: PlanReport) -> str:
+    window = planned.window
     rows = [
         [tr("Memory:"), _memory(planned)],
         [tr("Persistence:"), _persistence(planned)],
         [tr("Backups:"), _backups(planned)],
         [tr("Alerts:"), _alerts(planned)],
+        *([[tr("Window:"), joined("; ", [window.when, window.effect])]] if window else []),
         [tr("Access:"), _access(planned)],
         [tr("Encryption:"), _encryption(planned)],
         [tr("Survives:"), _survival(planned)],

@@ -38,6 +38,7 @@ from redkeep.planning.migration.record import MIGRATE
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.planning.recovery import load_remedy, promotions
+from redkeep.planning.window.ownupdater import reboots_together
 from redkeep.run.edits.aofscan import at_next_start
 from redkeep.run.fixes import known_updates, state_and_software
 from redkeep.run.health.applied import as_applied
@@ -141,6 +142,7 @@ async def examine_deployment(
         possible_losses=possible_losses(state.observed.kept),
         blocked_networks=tuple(blocked_networks(state.desired, state.observed)),
         cannot_send=AlertStatus.of_hosts(state.desired, state.observed).failing,
+        reboots_together=reboots_together(state.observed.facts),
         returned_hosts={
             name: tuple(
                 Address(address, sock.port) for sock in facts.listeners for address in facts.addresses

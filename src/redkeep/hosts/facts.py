@@ -24,6 +24,7 @@ from redkeep.model.containers import parse_containers
 from redkeep.model.dataage import parse_heard
 from redkeep.model.finding import by_key
 from redkeep.model.neighbours import parse_neighbours
+from redkeep.model.ownupdater import parse_own_reboot
 from redkeep.model.programs import KERNEL_BYTES, parse_programs
 from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import REFILL_MARK, HostFacts, Listener
@@ -235,6 +236,7 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         heard=parse_heard(parts["marks"]),
         next_start=parse_next_start(parts, systemd=systemd),
         replaced_files=_replaced_files(parts["replaced"], parts["changedmodules"]),
+        own_reboot=parse_own_reboot(parts["updater"]),
         missed_restores=parse_missed_restores("".join(parts["kept"])),
     )
 

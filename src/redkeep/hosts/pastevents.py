@@ -13,6 +13,7 @@ from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.serverlogs import run_sections
 from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model import serverlog
 from redkeep.model.serverlog import OOM_KILLED, LogEvent, oom_kills, server_events, unit_events
 from redkeep.model.timeline import covers
@@ -92,6 +93,8 @@ def _parse(host: str, sections: Sequence[tuple[str, list[str]]], names: Mapping[
         name = names.get(key, "")
         if source == "drills":
             own += _drills(host, lines)
+        elif source == "window":
+            own += _window_events(host, lines)
         elif source == "log":
             by_node[name] += server_events(name, _in_order(lines), utc_offset)
         elif source == "journal" and lines:
@@ -132,3 +135,12 @@ def _drills(host: str, lines: Sequence[str]) -> Iterator[LogEvent]:
             yield LogEvent(
                 time, host, tr("redkeep drill caused a fault"), "drill", detail=str(max(0, seconds))
             )
+
+
+def _window_events(host: str, lines: Sequence[str]) -> Iterator[LogEvent]:
+    """Reads the lines of ``log`` in watch/window/memory.py."""
+    for line in lines:
+        with suppress(ValueError, OverflowError, OSError):
+            at, scope, text = line.split(" ", 2)
+            subject = "deployment" if scope == "all" else host
+            yield LogEvent(datetime.fromtimestamp(float(at), UTC), subject, recognized(text[:1000]), "window")

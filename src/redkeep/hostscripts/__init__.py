@@ -11,6 +11,7 @@
 - ``salvage.sh`` makes damaged data files loadable.
 - ``aof/`` has the layout of an append-only file, and finds failed writes, holes and torn transactions in it.
 - ``alerts/`` looks for trouble every minute, if the hosts send alerts.
+- ``window.sh`` starts the program that installs fixes, while the window of the key ``updates`` is open.
 - ``asunit.sh`` runs a proof with the environment and sandbox of a unit.
 - ``proxylogin.sh`` asks an HTTP proxy whether it accepts a login.
 - ``socketrelay.sh`` reaches a Unix socket that the SSH user may not open.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections.abc import Awaitable, Callable
 
@@ -12,6 +11,7 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
 from redkeep.model.engine import Engine, EngineRequest, Installed
+from redkeep.model.packageversions import version_matches
 from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -36,6 +36,8 @@ class Installation(Value):
     ask: Ask | None
     #: the deployment's reachable hosts, which can share a build
     peers: tuple[tuple[Host, HostFacts], ...] = ()
+    #: whether the caller has refreshed the host's package lists
+    has_fresh_lists: bool = False
 
     @property
     def system(self) -> str:
@@ -154,21 +156,6 @@ def is_requested(request: EngineRequest, engine: Engine) -> bool:
         return False
     requested = request.version
     return requested is None or not requested[:1].isdigit() or version_matches(requested, str(engine.version))
-
-
-def version_matches(requested: str, version: str) -> bool:
-    """Whether ``version`` matches the ``requested`` one.
-
-    For example, the requests ``7.0`` and ``7.0.15`` both match the versions ``7.0.15`` and ``5:7.0.15-1~deb12u1``.
-    Package epochs (``5:``) are ignored. Package revisions (``-1~deb12u1``) are compared only if both versions have
-    one, because a server does not report its revision.
-    """
-    actual, wanted = (text.partition(":")[2] or text for text in (version, requested))
-    if "-" in actual and "-" in wanted:
-        return actual == wanted
-    # Ignore suffixes: Debian's 8.1.1+dfsg1 is version 8.1.1.
-    actual, wanted = (re.split(r"[-+~]", text)[0] for text in (actual, wanted))
-    return actual == wanted or actual.startswith(wanted + ".")
 
 
 def other_sources_hint(request: EngineRequest) -> str:

@@ -25,7 +25,6 @@ from redkeep.install.installation import (
     find_usable,
     identify_server,
     other_sources_hint,
-    version_matches,
 )
 from redkeep.install.packagequery import query_packages
 from redkeep.install.urls import without_logins
@@ -33,6 +32,7 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.packageversions import version_matches
 from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -243,7 +243,9 @@ async def _choose_version(
 ) -> _Offer:
     request = job.request
     # The lists of a cloud's image can be older than a security fix.
-    versions, error = await available_versions(job, manager, package, refresh=True, read_only=read_only)
+    versions, error = await available_versions(
+        job, manager, package, refresh=not job.has_fresh_lists, read_only=read_only
+    )
     # Versions other than the default one can be backports, which get no security fixes.
     streams = dict.fromkeys(versions if request.version else versions[:1], "")
     matching = _matching(request, streams)

@@ -12,11 +12,11 @@ from importlib.resources import files
 
 from redkeep.errors import EngineError
 from redkeep.install import downloads
-from redkeep.install.installation import version_matches
 from redkeep.install.urls import shown
 from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Version
 from redkeep.model.finding import listed
+from redkeep.model.packageversions import version_matches
 from redkeep.model.values import Value
 
 _LISTS = {

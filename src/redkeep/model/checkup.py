@@ -22,6 +22,7 @@ from redkeep.model.finding import by_key
 from redkeep.model.health import Advice, Health, as_text
 from redkeep.model.kept import KeptCopy
 from redkeep.model.nodedetails import Details, ServerLog
+from redkeep.model.ownupdater import RebootsTogether
 from redkeep.model.plan import Step
 from redkeep.model.process import Disk, ProcessFacts
 from redkeep.model.remedy import Remedy
@@ -385,7 +386,8 @@ class Checkup(Value):
     blocked_networks: tuple[BlockedNetwork, ...] = ()
     #: the hosts that cannot send alerts
     cannot_send: tuple[str, ...] = ()
-    #: the events of hosts: their starts, and drills
+    reboots_together: RebootsTogether | None = None
+    #: the events of hosts: their starts, drills, and turns in the update window
     events: tuple[LogEvent, ...] = ()
     name_lookups: tuple[NameLookup, ...] = ()
     #: the login of the host from which the nodes were reached, if this computer reaches none (``observe/waysin.py``)

@@ -52,3 +52,18 @@ def newest_first(versions: Iterable[str | Version], *, rpm: bool = False) -> tup
 def _series(version: str) -> str:
     match = re.match(r"\d+\.\d+", version.rpartition(":")[2])
     return match[0] if match else ""
+
+
+def version_matches(requested: str, version: str) -> bool:
+    """Whether ``version`` matches the ``requested`` one.
+
+    For example, the requests ``7.0`` and ``7.0.15`` both match the versions ``7.0.15`` and ``5:7.0.15-1~deb12u1``.
+    Package epochs (``5:``) are ignored. Package revisions (``-1~deb12u1``) are compared only if both versions have
+    one, because a server does not report its revision.
+    """
+    actual, wanted = (text.partition(":")[2] or text for text in (version, requested))
+    if "-" in actual and "-" in wanted:
+        return actual == wanted
+    # Ignore suffixes: Debian's 8.1.1+dfsg1 is version 8.1.1.
+    actual, wanted = (re.split(r"[-+~]", text)[0] for text in (actual, wanted))
+    return actual == wanted or actual.startswith(wanted + ".")

@@ -37,6 +37,7 @@ Kind = Literal[
     "flushed",
     "dropped",  # a client was disconnected at a buffer limit
     "drill",
+    "window",  # the hosts install fixes, or miss their window
 ]
 #: The ways in which a process ends without a request, the most informative first.
 DEATHS: tuple[Kind, ...] = ("oom", "crashed", "killed", "vanished")

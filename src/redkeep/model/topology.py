@@ -22,6 +22,7 @@ from redkeep.model.kept import KeptCopy, oldest_first, with_missed_restores, wit
 from redkeep.model.modules import LoadedModule
 from redkeep.model.neighbours import Neighbour
 from redkeep.model.nextstart import NextStart
+from redkeep.model.ownupdater import OwnReboot
 from redkeep.model.process import ProcessFacts
 from redkeep.model.programs import Programs
 from redkeep.model.proxy import ProxyReport
@@ -340,6 +341,8 @@ class HostFacts(Value):
     system_disk: tuple[int, int] = (0, 0)
     #: the words of each line of the host's last look for trouble (``hostscripts/alerts``), if that is recent
     last_look: tuple[tuple[str, ...], ...] = ()
+    #: set if the host's own updater reboots it
+    own_reboot: OwnReboot | None = None
 
     def saved_users(self, aclfile: str) -> list[str]:
         return [line.partition(":")[2] for line in self.acl_lines if line.startswith(f"{aclfile}:")]

@@ -32,6 +32,7 @@ from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.managedconf import default_settings, saved_settings, server_file
 from redkeep.planning.hostfiles.unixsocket import with_socket, with_socket_settings
+from redkeep.planning.hostfiles.window import window_files
 from redkeep.planning.identity import Identity
 from redkeep.planning.memorylimit import memory_limit
 from redkeep.planning.memoryreserve import reserve_record
@@ -223,6 +224,9 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         )
         files.append(RemoteFile(layout.alerts_script, script("alerts").encode(), 0o755))
         files.append(RemoteFile(layout.alerts_settings, alerts_settings(look, name).encode(), 0o600))
+        if inputs.spec.has_window and inputs.systemd:
+            system, gate = inputs.system(name), inputs.secrets.gate
+            files += window_files(look, name, system, inputs.engine_request, inputs.expected_engine, gate)
     if not inputs.systemd:
         files.append(RemoteFile(layout.supervise, script("supervise").encode(), 0o755))
     else:
@@ -305,7 +309,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
     network = redisconf.NodeNetwork(
         placed.ports[0], host.bind, host.announce, host.client_announce, inputs.tls, placed.tls_stage
     )
-    gate_rules = gate_acl_rules(engine, spec.mode, sentinel=sentinel)
+    gate_rules = gate_acl_rules(engine, spec.mode, sentinel=sentinel, window=spec.has_window)
     modules = [module for module in inputs.identity.modules if placed.host in module.paths and not sentinel]
     settings: dict[str, str] = {}
     defaults: dict[str, str] = {}

@@ -35,6 +35,7 @@ _FILE_DESCRIPTIONS = {
     "crashed": tr("scripts"),
     "keep": tr("scripts"),
     "alerts": tr("scripts"),
+    "window": tr("the update window"),
     "section.json": tr("backup settings"),
     "memory-reserve": tr("the memory for other programs"),
     "supervise": tr("scripts"),
@@ -176,7 +177,8 @@ def changed_files(
 
 
 def _describe_update(files: tuple[RemoteFile, ...]) -> str:
-    names = {_FILE_DESCRIPTIONS.get(f.path.rsplit("/", 1)[-1], tr("system files")) for f in files}
+    paths = (f.path.replace("/window/settings", "/window") for f in files)
+    names = {_FILE_DESCRIPTIONS.get(path.rsplit("/", 1)[-1], tr("system files")) for path in paths}
     return tr("update {files}", files=joined(", ", sorted(names)))
 
 
@@ -219,6 +221,10 @@ def _host_reasons(
         reasons.append(tr("the timer for kept copies is stopped or disabled"))
     if has_unwanted_alerts(host, facts):
         reasons.append(tr("remove the alerts and their URLs"))
+    if has_unwanted_window(host, facts):
+        reasons.append(tr("remove the update window"))
+    elif host.layout.window_timer_file in facts.digests and not _runs(host.layout.window_timer, facts):
+        reasons.append(tr("the timer of the update window is stopped or disabled"))
     unit = host.layout.firewall_unit
     if host.layout.firewall in {f.path for f in host.files}:
         if problem := firewall_problem(host.layout, facts):
@@ -232,6 +238,11 @@ def has_unwanted_alerts(host: DesiredHost, facts: HostFacts) -> bool:
     layout = host.layout
     is_there = layout.alerts_script in facts.digests or layout.alerts_recipients in facts.existing_paths
     return is_there and all(file.path != layout.alerts_script for file in host.files)
+
+
+def has_unwanted_window(host: DesiredHost, facts: HostFacts) -> bool:
+    script = host.layout.window_script
+    return script in facts.digests and all(file.path != script for file in host.files)
 
 
 def firewall_problem(layout: Layout, facts: HostFacts) -> str:

@@ -27,6 +27,7 @@ def facts_query(spec: Spec, fleet: Fleet, membership: Membership, host: str) -> 
     paths += [f"{layout.base}/bin/backup", f"{layout.base}/backup/settings", layout.unseen_restore]
     paths += [layout.keep_timed_out, layout.alerts_recipients, layout.alerts_failing, layout.http_proxy]
     paths += [
+        layout.window_unread,
         layout.backup_credentials,
         layout.backup_proved,
         layout.backup_problem,
@@ -46,6 +47,7 @@ def facts_query(spec: Spec, fleet: Fleet, membership: Membership, host: str) -> 
         layout.ports_unit,
         *layout.backup_timers,
         layout.keep_timer,
+        *[layout.window_timer] * spec.has_window,
     ]
     folders = [n.folder for n in nodes]
     return FactsQuery(

@@ -21,11 +21,13 @@ from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
-from redkeep.messages import tr
+from redkeep.messages import tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.lockholder import LockHolder, operator_line
+from redkeep.model.sizes import duration
 from redkeep.model.topology import Observed
+from redkeep.planning.window.turns import TURN_SECONDS
 from redkeep.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
@@ -34,13 +36,13 @@ _HELD: ContextVar[tuple[str, dict[str, RunningCommand]]] = ContextVar("held")
 
 
 @contextlib.asynccontextmanager
-async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIterator[None]:
+async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str, holder: str = "") -> AsyncIterator[None]:
     """Holds the deployment's lock on all hosts while the block runs, or raises ``LockedError``.
 
     Each entry of ``hosts`` is a host and the deployment's folder on that host. The first host is locked before the
     others, so only one of two simultaneous operators wins. If the lock is lost, the block is cancelled.
     """
-    holder = operator_line(user_name(), socket.gethostname(), purpose)
+    holder = holder or operator_line(user_name(), socket.gethostname(), purpose)
     sessions: dict[str, RunningCommand] = {}
     _HELD.set((holder, sessions))
     heartbeat: asyncio.Task[None] | None = None
@@ -112,7 +114,22 @@ def gave_way_error(host: str) -> LockedError:
     )
 
 
+def window_turn(holder: str) -> tuple[str, str] | None:
+    """If the update window holds the lock: says so, and how long a command must wait."""
+    turn = LockHolder.read(holder)
+    if not turn.window_minutes:
+        return None
+    return tr("the hosts are installing fixes in their window, and {host} has its turn", host=turn.host), trn(
+        "wait about {count} minute. No host's turn takes longer than {limit}",
+        "wait about {count} minutes. No host's turn takes longer than {limit}",
+        turn.window_minutes,
+        limit=duration(TURN_SECONDS),
+    )
+
+
 def _locked_error(host: str, holder: str) -> LockedError:
+    if window := window_turn(holder):
+        return LockedError(window[0], where=tr("updates.window in the deployment file"), next=window[1])
     return LockedError(
         tr("another operator is working on this deployment"),
         where=f"{host}: " + (recognized(holder) or tr("holder unknown")),

@@ -41,6 +41,8 @@ from redkeep.state.localstate import LocalState
 
 #: How far a host's clock may run ahead of this computer's. Events further in the future are dropped.
 _MAX_SKEW = timedelta(minutes=1)
+#: The hosts notice the end of a round or a window within this time.
+_SAME_END = timedelta(seconds=100)
 
 
 class Timeline(Value):
@@ -103,12 +105,25 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
             nodes[node] = Node(node, Address(name, 0), name, Unreachable(tr("no answer")))
     checkup = with_results(Checkup(str(file), datetime.now(UTC), tuple(nodes.values())), [*by_host.values()])
     events += [*timeline(checkup), *map(_flush_event, flushes)]
+    events = list(_without_repeats(events))
     events = _with_addresses(events, checkup)
     events = [event._replace(text=_with_host_names(event.text, hosts_by_address)) for event in events]
     missing = [f"{name}: {error.what}" for name, error in errors.items()]
     return Timeline(
         entries, in_period(events, since), missing, possible_losses(with_missed_restores(kept, missed))
     )
+
+
+def _without_repeats(events: Iterable[LogEvent]) -> Iterator[LogEvent]:
+    """Each host logs how a window has ended, with the reason that it has seen last."""
+    seen: dict[str, datetime] = {}
+    for event in sorted(events):
+        if (event.kind, event.subject) == ("window", "deployment"):
+            news = event.text.partition(": ")[0]
+            if news in seen and event.time - seen[news] < _SAME_END:
+                continue
+            seen[news] = event.time
+        yield event
 
 
 def _flush_event(flush: Flush) -> LogEvent:

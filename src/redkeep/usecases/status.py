@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -33,6 +34,7 @@ from redkeep.planning.oldservers.sockets import open_socket_notes
 from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.reshard import primary_of_node
 from redkeep.planning.switchover import primary_hints
+from redkeep.planning.window.summary import WindowStatus
 from redkeep.planning.writewarnings import maxmemory_of
 from redkeep.run.door import partner_texts
 from redkeep.run.fixes import known_updates, state_and_software
@@ -46,7 +48,7 @@ from redkeep.run.opening import open_for_look
 from redkeep.run.preconditions import check_duplicate_hosts, check_names
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
-from redkeep.state.lock import lock_holder
+from redkeep.state.lock import lock_holder, window_turn
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.unfinished import unfinished_lines
 from redkeep.usecases.endpoint import ProxyStatus, front_lines, proxy_statuses
@@ -130,6 +132,8 @@ class Status(Value):
     running_backups: tuple[RunningBackup, ...] = ()
     #: None if Redkeep did not create the deployment
     alerts: AlertStatus | None = None
+    #: None without ``updates.window``
+    window: WindowStatus | None = None
 
 
 async def status(
@@ -193,6 +197,8 @@ async def status(
             advice = (
                 [] if assessment.running_backups else [tr("a backup is running: {holder}", holder=holder)]
             )
+        if turn := window_turn(holder):
+            advice = [joined(": ", turn)]
         advice += _coming_notices(desired, observed)
         advice += rotation_lines(deployment.secrets_file)
         migration = assessment.migration
@@ -237,6 +243,7 @@ async def status(
             known_updates(deployment, state, software),
             assessment.running_backups,
             AlertStatus.of_hosts(desired, observed),
+            WindowStatus.of(desired, observed, time.time()),
         )
 
 

@@ -68,8 +68,27 @@ async def observe_with(
         # A loading server answers INFO, but not the other commands. The partial view would look complete.
         if isinstance(answer, ReplyError) and answer.code == "LOADING":
             raise answer
+    return await _checked_view(client, results), results
+
+
+async def observe_roles(client: Client, *, sentinel_of: str = "", cluster: bool = False) -> NodeView:
+    """Like ``observe``, without settings and users. Sends no command that such a node refuses, unless it is loading."""
+    commands: list[tuple[str, ...]] = [
+        ("INFO",),
+        *(c for c in _VIEW_COMMANDS if c[0] == "CLUSTER" and cluster),
+    ]
+    commands += [("SENTINEL", "MASTERS"), *_peer_queries(sentinel_of)] if sentinel_of else []
+    results: Answers = dict.fromkeys((*_VIEW_COMMANDS, *_SENTINEL_SETTINGS), ReplyError("ERR not asked"))
+    for command, answer in zip(commands, await client.pipeline(commands), strict=True):
+        if isinstance(answer, ReplyError) and answer.code != "LOADING":
+            raise answer
+        results[command] = answer
+    return await _checked_view(client, results)
+
+
+async def _checked_view(client: Client, answers: Answers) -> NodeView:
     try:
-        return await _view(client, results), results
+        return await _view(client, answers)
     except (ValueError, KeyError, TypeError, AttributeError, EngineError) as error:
         raise WireError(
             tr("unexpected replies: {error!r:.120}", error=error),

@@ -129,6 +129,9 @@ def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
     backup = [
         _backup_line(result.backup, spec)
         + ("\n" + wrapped(result.alerts.line, "", "  ") if result.alerts else "")
+        + joined(
+            "", ("\n" + wrapped(line, "", "  ") for line in (result.window.lines if result.window else ()))
+        )
     ]
     running = [_section(tr("A backup is running:\n"), [each.text for each in result.running_backups]), ""]
     notes = [_section(tr("Suggestions:\n"), result.suggestions)]

@@ -129,6 +129,12 @@ def reboot_due(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(listed(reboots), evidence, checkup.updates.reboot_command)
 
 
+@rule("reboots-together", "warning")
+def reboots_together(checkup: Checkup) -> Iterator[FindingDraft]:
+    if together := checkup.reboots_together:
+        yield FindingDraft(listed(together.hosts), together.text, together.advice)
+
+
 @rule("versions-mixed", "info")
 def versions_mixed(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key((str(view.engine), node.name) for node, view in checkup.servers)

@@ -177,3 +177,4 @@ echo @replaced; echo "$processes"
 #include facts/tunnels.sh
 #include facts/bridges.sh
 #include facts/selinux.sh
+#include facts/updater.sh

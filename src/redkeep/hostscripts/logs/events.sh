@@ -79,6 +79,8 @@ dmesg 2>/dev/null | grep -a 'Killed process' | tail -n 100
 if [ -n "$BASE" ]; then
     echo "${MARK}drills"
     tail -n 200 "$BASE/drills" 2>/dev/null
+    echo "${MARK}window"
+    cat "$BASE/window/log" 2>/dev/null
 fi
 {
     for data in "$BASE"/*[0-9]/data; do

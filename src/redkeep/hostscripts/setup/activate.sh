@@ -2,7 +2,7 @@
 # Applies the kernel settings and the firewall. Ignores kernel settings that cannot be changed, for example in a container.
 # Exits with 126 if the program GATE cannot be run.
 #
-# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD, WITH_NEW_KEEP_SERVICE.
+# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD, WITH_NEW_SERVICE.
 # Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN, LOGROTATE.
 # Units: FIREWALL_UNIT, KEEP_TIMER. List: STOPPED_TIMERS.
 #include firewall/activate.sh
@@ -18,7 +18,7 @@ if [ "$WITH_FIREWALL" ]; then load_filter; elif [ "$WITH_SYSTEMD" ]; then remove
 if [ "$WITH_SYSTEMD" ]; then
     rm -f "$LOGROTATE"
     systemctl enable -q --no-reload "$KEEP_TIMER"
-    if [ "$WITH_NEW_KEEP_SERVICE" ]; then systemctl daemon-reload; fi
+    if [ "$WITH_NEW_SERVICE" ]; then systemctl daemon-reload; fi
     { systemctl start "$KEEP_TIMER" 2>/dev/null && [ "$(systemctl show -p UnitFileState "$KEEP_TIMER")" = UnitFileState=enabled ]; } ||
         { systemctl daemon-reload; systemctl start "$KEEP_TIMER"; }
 fi

@@ -13,8 +13,11 @@ from redkeep.model.deploymentfile.accounts import EVERYTHING
 from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
 from redkeep.model.deploymentfile.modules import MAX_MODULES
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.deploymentfile.updates import WINDOW_FORM
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
+from redkeep.model.timezones import rule_of
 from redkeep.model.topology import BUS_OFFSET
+from redkeep.model.window import Window
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:
@@ -31,6 +34,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
     yield from _access_problems(spec)
     yield from _account_problems(spec)
     yield from _module_problems(spec)
+    yield from _window_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
         hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
         yield Problem(
@@ -48,6 +52,19 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
             tr("the setting `save` contradicts `persistence: {persistence}`", persistence=spec.persistence),
             tr("write persistence: rdb"),
         )
+
+
+def _window_problems(spec: Spec) -> Iterator[Problem]:
+    if not (spec.updates and spec.updates.window):
+        return
+    if not (spec.alerts and spec.alerts.from_hosts and spec.alerts.to):
+        yield Problem(
+            ("updates",),
+            tr("`updates` needs alerts from the hosts, so that you hear what they have done"),
+            tr("write alerts: {to: [{env: SHOP_ALERTS}], from: hosts}; apply then asks for the URL"),
+        )
+    if not rule_of(zone := Window.parse(spec.updates.window).zone):
+        yield Problem(("updates", "window"), tr("not a time zone: {name}", name=zone), WINDOW_FORM)
 
 
 def _engine_problems(spec: Spec) -> Iterator[Problem]:

@@ -20,6 +20,7 @@ from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Nam
 from redkeep.model.deploymentfile.httpproxy import HttpProxySpec
 from redkeep.model.deploymentfile.modules import ModuleSpec
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
+from redkeep.model.deploymentfile.updates import UpdatesSpec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.risks import ACCEPTED_BY_TRUE, RiskName
 from redkeep.model.timing import Timing, timing_of
@@ -188,6 +189,9 @@ class Spec(SpecModel):
     http_proxy: Annotated[HttpProxySpec | None, EACH_HOST] = Field(
         default=None, description="The HTTP proxy through which the hosts send alerts and store backups."
     )
+    updates: Annotated[UpdatesSpec | None, EACH_HOST] = Field(
+        default=None, description="When the hosts install fixes by themselves, one host at a time."
+    )
     settings: Annotated[
         Mapping[str, str],
         BeforeValidator(managedsettings.validate, json_schema_input_type=dict[str, str | int]),
@@ -266,6 +270,10 @@ class Spec(SpecModel):
     @property
     def hosts_alert(self) -> bool:
         return bool(self.alerts and self.alerts.from_hosts)
+
+    @property
+    def has_window(self) -> bool:
+        return bool(self.updates and self.updates.window)
 
     def backs_up_writes(self, engine: Engine) -> bool:
         """Whether the hosts back up new writes every minute. This needs a multi-part append-only file."""

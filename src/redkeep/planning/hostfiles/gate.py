@@ -95,7 +95,7 @@ def shell_variables(values: Mapping[str, object]) -> str:
     return "".join(f"{key}='{value}'\n" for key, value in quoted.items())
 
 
-def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str:
+def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False, window: bool = False) -> str:
     """Returns the ACL rules of the hooks' user on a server or Sentinel, without name and password.
 
     In a Cluster the hooks request a failover from the best replica. In other modes they pause writes and change the
@@ -120,6 +120,10 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
         commands += (
             " +script|load +script|exists"  # see ``vouch`` in keep/history.sh; this user cannot run scripts
         )
+    if window:  # see watch/window/board.py, and ``observe_roles``
+        commands += " +client|setname" + " +client|list" * (sentinel or mode == "standalone")
+        commands += " +cluster|info" * (mode == "cluster")
+        commands += " +info +sentinel|masters +sentinel|slaves +sentinel|sentinels" * sentinel
     channels = "resetchannels " if engine.supports(Capability.PUBSUB_ACL) else ""
     return f"resetkeys {channels}-@all +ping {commands}"
 

@@ -6,6 +6,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   bin/switchover, crashed   the scripts that run before a server stops, and after it has crashed
   bin/keep                  keeps a server's files when a full sync replaces them, in 6379/data/kept
   bin/alerts, alerts/       looks for trouble and sends messages; its settings and the recipients' URLs
+  bin/window, window/       installs fixes in the window of the key `updates`; its settings, record and log
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env, modules.conf
@@ -134,6 +135,18 @@ class Layout(Value):
     alerts_failing = _Path("{base}/alerts/failing")
     alerts_service = _Path("redkeep-{name}-alerts.service")
     alerts_service_file = _Path("/etc/systemd/system/redkeep-{name}-alerts.service")
+    window_script = _Path("{base}/bin/window")
+    window_settings = _Path("{base}/window/settings")
+    window_memory = _Path("{base}/window/memory.json")
+    window_log = _Path("{base}/window/log")
+    #: Exists while this host cannot read the makers' list of releases.
+    window_unread = _Path("{base}/window/unread")
+    #: Says between which times the timer has nothing to do.
+    window_asleep = _Path("/run/redkeep-{name}-window")
+    window_timer = _Path("redkeep-{name}-window.timer")
+    window_timer_file = _Path("/etc/systemd/system/redkeep-{name}-window.timer")
+    window_service = _Path("redkeep-{name}-window.service")
+    window_service_file = _Path("/etc/systemd/system/redkeep-{name}-window.service")
     #: The variables of the key ``http_proxy``, readable only by root.
     http_proxy = _Path("{base}/http-proxy")
     #: See ``planning/memoryreserve.py``.
@@ -189,6 +202,7 @@ class Layout(Value):
             *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.keep, self.keep_timer_file, self.keep_service_file),
             *(self.alerts_script, self.alerts_settings, self.alerts_service_file),
+            *(self.window_script, self.window_settings, self.window_timer_file, self.window_service_file),
             *(self.sysctl, self.tmpfiles, self.needrestart, self.backup_section),
             self.memory_reserve,
             *self.filter_files,

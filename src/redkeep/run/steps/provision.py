@@ -19,8 +19,15 @@ from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.unixsocket import chown_command, link_command
+from redkeep.planning.hostfiles.window import remove_window_script
 from redkeep.planning.packageflaws import package_risk, package_verdict
-from redkeep.planning.provision import changed_files, has_unwanted_alerts, missing_socket, stopped_timers
+from redkeep.planning.provision import (
+    changed_files,
+    has_unwanted_alerts,
+    has_unwanted_window,
+    missing_socket,
+    stopped_timers,
+)
 from redkeep.run.context import Context
 from redkeep.run.steps.datafolder import save_again
 
@@ -91,6 +98,8 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
     await session.run(_prepare_script(host, nodes, facts.data_dir.root if facts and facts.data_dir else ""))
     if facts and has_unwanted_alerts(host, facts):
         await session.run(remove_alerts_script(host.layout, systemd=host.systemd))
+    if facts and has_unwanted_window(host, facts):
+        await session.run(remove_window_script(host.layout))
     await session.write(host.files)
     try:
         await session.run(_activate_script(context.spec, host, facts))
@@ -129,6 +138,7 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...], data_root
 def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> str:
     layout, paths = host.layout, {f.path for f in host.files}
     replaced = {f.path for f in changed_files(host.files, facts) if facts and f.path in facts.digests}
+    window_units = layout.window_timer_file, layout.window_service_file
     return invocation(
         "setup/activate",
         GATE=layout.gate,
@@ -142,8 +152,11 @@ def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> 
         FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
         KEEP_TIMER=layout.keep_timer,
-        WITH_NEW_KEEP_SERVICE=layout.keep_service_file in replaced,
-        STOPPED_TIMERS=stopped_timers(spec, host, facts) if facts else [],
+        WITH_NEW_SERVICE=bool(replaced & {layout.keep_service_file, *window_units}),
+        STOPPED_TIMERS=[
+            *(stopped_timers(spec, host, facts) if facts else []),
+            *[layout.window_timer] * (layout.window_timer_file in paths),
+        ],
     )
 
 

@@ -18,6 +18,7 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
+from redkeep.planning.hostfiles.window import remove_window_script
 from redkeep.planning.ownprogram import copies_folder
 from redkeep.run.backuphooks import pass_on_owner
 from redkeep.run.context import Context
@@ -230,12 +231,13 @@ async def clean_host(context: Context, step: Step) -> None:
 
 
 def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the systemd units for backups, alerts, kept copies and outdated servers."""
+    """Returns a script that removes the systemd units for backups, alerts, updates, kept copies and outdated servers."""
     units = f"redkeep-{layout.name}-backup"
     return (
         f"systemctl disable -q --now {units}.timer 2>/dev/null; "
         f"systemctl disable -q --now {units}-writes.timer 2>/dev/null; "
         f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
+        f"{remove_window_script(layout)}; "
         f"{remove_alerts_script(layout, systemd=True)}; "
         f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
         f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit}; "

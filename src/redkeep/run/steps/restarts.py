@@ -34,6 +34,7 @@ from redkeep.planning.health.replicas import full_syncs
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.modules.running import awaits_modules, foreign_modules, lacking_modules
 from redkeep.planning.nextstart import due_rewrite, repair_lacks_room
+from redkeep.planning.nodeproblem import node_problem
 from redkeep.planning.provision import changed_files, is_displaced
 from redkeep.planning.switchover import replicas_of
 from redkeep.planning.upgrade import program_is_replaced, replaced_files, upgrade_reason
@@ -97,7 +98,7 @@ async def restart(context: Context, step: Step) -> None:
         return await move(context, node) if moves else "", await _start_or_go_back(context, node, previous)
 
     not_moved, harm = await uninterrupted(context, node, stop_and_start())
-    if not (is_urgent and _node_problem(context.observed.nodes[node.name])):
+    if not (is_urgent and node_problem(context.observed.nodes[node.name])):
         await _wait_for_sync(context, node)
     if wrote_snapshot:  # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
@@ -238,14 +239,14 @@ async def wait_for_others(context: Context, node: DesiredNode, *, ignore: Collec
         sentinels_only = node.sentinel and time.monotonic() > sentinel_deadline
         others = context.desired.sentinels if sentinels_only else context.desired.nodes
         views = await context.fleet.views(n for n in others if n != node and n.name not in ignore)
-        problem = next((f"{n} {reason}" for n, view in views.items() if (reason := _node_problem(view))), "")
+        problem = next((f"{n} {reason}" for n, view in views.items() if (reason := node_problem(view))), "")
         # Sentinels that were set up by hand, and are not yet taken over, are not checked.
         has_old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
         if not problem and context.desired.sentinels and not sentinels_only and not has_old_sentinels:
             problem = _sentinel_problem(context.desired, views, node)
         if not problem:
             return True
-        unhealthy = [name for name, view in views.items() if _node_problem(view)]
+        unhealthy = [name for name, view in views.items() if node_problem(view)]
         progress: tuple[float, ...] = ()
         for name in unhealthy[:1]:
             if isinstance(view := views[name], NodeView) or view.reason.startswith("LOADING"):
@@ -287,18 +288,6 @@ def _sentinel_problem(
             )
         if "failover_in_progress" in entry.flags:
             return tr("{sentinel} has a failover in progress", sentinel=sentinel)
-    return ""
-
-
-def _node_problem(view: NodeView | Unreachable) -> str:
-    if isinstance(view, Unreachable):
-        return tr("does not answer ({reason})", reason=view.reason)
-    if view.syncing:
-        return tr("is still copying the data")
-    if not view.link_up:
-        return tr("has no link to its primary")
-    if view.cluster is not None and not view.cluster.state_ok:
-        return tr("reports that the Cluster is down")
     return ""
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -50,6 +51,7 @@ from redkeep.planning.takeover import check_takeover
 from redkeep.planning.traffic import monthly_bytes
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.planning.verificationtraffic import verification_note
+from redkeep.planning.window.summary import WindowStatus
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
 from redkeep.run.health.networkcut import cut_of
 from redkeep.run.leftout import leave_out_missing
@@ -141,6 +143,7 @@ class PlanReport(Value):
     left_out: frozenset[str] = frozenset()
     #: the sentences that stand before all else
     first: tuple[str, ...] = ()
+    window: WindowStatus | None = None
 
     def is_about_default(self, problem: Finding) -> bool:
         """Whether a warning follows only from ``maxmemory: auto``. The owner has not announced so much data."""
@@ -314,6 +317,7 @@ def plan_report(
         left_out=state.request.left_out,
         backs_up_writes=deployment.systemd and spec.backs_up_writes(state.expected_engine),
         memory_limit=limit,
+        window=WindowStatus.of(desired, observed, time.time()),
         first=tuple(first_words(deployment)),
         pending=tuple(pending_work(deployment, state, steps, hosts_with_old_servers)),
         survives=failure_outcomes(with_network_zones(spec, observed.hosts), state.placement, roles),

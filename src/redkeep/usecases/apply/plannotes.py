@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.deploymentfile.spec import Spec
@@ -46,6 +47,8 @@ from redkeep.planning.scaling import scaling_moves
 from redkeep.planning.takeover import user_notes
 from redkeep.planning.tunnels import tunnel_notes
 from redkeep.planning.upgrade import one_way_note
+from redkeep.planning.window.ownupdater import reboots_together
+from redkeep.planning.window.summary import WindowStatus
 from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.secrets.secretsfile import CA
@@ -82,6 +85,12 @@ def plan_notes(
                 "a single host cannot report its own death: the only way to hear of it is alerts.heartbeat"
             )
         )
+    if spec.has_window and not deployment.systemd:
+        yield tr("updates: the window needs root and systemd, so nothing happens by itself")
+    elif existing and (window := WindowStatus.of(state.desired, observed, time.time())):
+        yield tr("updates: {when}; {effect}", when=window.when, effect=window.effect)
+    if together := reboots_together(observed.facts):
+        yield tr("warning: {text}", text=joined(": ", [together.text, together.advice]))
     yield limit_note(spec, state.placement, observed)
     yield reserve_note(spec, state.placement, observed)
     yield neighbour_note(spec, state.placement, observed)

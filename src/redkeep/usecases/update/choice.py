@@ -6,13 +6,12 @@ from dataclasses import replace
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.install import bundled, choice
-from redkeep.install.installation import version_matches
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.editing import entry_line
 from redkeep.model.engine import EngineRequest
 from redkeep.model.engineverdict import Verdict
-from redkeep.model.packageversions import is_newer, newest_first
+from redkeep.model.packageversions import is_newer, newest_first, version_matches
 from redkeep.model.updates import Fix, Updates
 from redkeep.model.values import Value
 from redkeep.planning.derive import State

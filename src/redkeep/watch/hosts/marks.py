@@ -32,11 +32,14 @@ _TURN_S = 2 * TICK_S
 _SAME_NEWS_S = 300
 
 
-async def connect(settings: Settings, node: Node) -> Client | None:
+async def open_client(settings: Settings, node: Node, login: Login) -> Client:
     tls = client_context(await asyncio.to_thread(Path(settings.ca).read_bytes)) if settings.ca else None
+    return await Client.open(direct(node.address, node.port), where=node.name, login=login, tls=tls)
+
+
+async def connect(settings: Settings, node: Node) -> Client | None:
     with suppress(RedkeepError):
-        login = Login(WATCH, settings.password)
-        return await Client.open(direct(node.address, node.port), where=node.name, login=login, tls=tls)
+        return await open_client(settings, node, Login(WATCH, settings.password))
     return None
 
 

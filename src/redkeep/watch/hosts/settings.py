@@ -33,7 +33,7 @@ class Settings(Value):
 
     @classmethod
     def read(cls, folder: Path) -> Settings:
-        values = dict(word.split("=", 1) for word in shlex.split((folder / "settings").read_text("utf-8")))
+        values = read_variables(folder / "settings")
         nodes = []
         for word in sorted(values["NODES"].split()):
             name, shard, place, _ = word.split("=")
@@ -52,6 +52,10 @@ class Settings(Value):
     @property
     def hosts(self) -> list[str]:
         return sorted({self.host, *(node.host for node in self.nodes)})
+
+
+def read_variables(path: Path) -> dict[str, str]:
+    return dict(word.split("=", 1) for word in shlex.split(path.read_text("utf-8")))
 
 
 def host_in(node: str) -> str:

@@ -1,0 +1,131 @@
+"""The files of the key ``updates``: a timer, its service, and the settings that ``watch/window/settings.py`` reads."""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from redkeep.hostscripts import LAUNCHER, script
+from redkeep.messages import tr
+from redkeep.model.engine import Capability, Engine, EngineRequest
+from redkeep.model.files import RemoteFile
+from redkeep.model.timezones import rule_of
+from redkeep.model.window import Window
+from redkeep.planning.hostfiles.gate import shell_variables
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.units import HostSystem
+
+if TYPE_CHECKING:
+    from redkeep.model.deploymentfile.spec import Spec
+    from redkeep.planning.hostfiles.alerts import LookSettings
+    from redkeep.planning.placing.placement import PlacedNode
+
+
+def no_restart_reason(spec: Spec, engine: Engine) -> str:
+    """Says why a restart by the hosts could be an outage. They then only send a message."""
+    if spec.mode == "standalone" or not spec.replicas:
+        return tr("no automatic failover would replace a primary")
+    required = spec.settings.get("min-replicas-to-write", "0")
+    if required.isdecimal() and int(required) >= spec.replicas:
+        return tr("min-replicas-to-write needs every replica")
+    if not engine.supports(Capability.PAUSE_WRITES):
+        return tr("{engine} cannot pause writes for a switchover", engine=engine.name)
+    return ""
+
+
+def no_reboot_reason(nodes: Sequence[PlacedNode], host: str) -> str:
+    """Primaries move away before a reboot, so each shard needs a server elsewhere."""
+    servers, sentinels = ([n for n in nodes if (n.kind == "sentinel") == kind] for kind in (False, True))
+    if {n.shard for n in servers} != {n.shard for n in servers if n.host != host}:
+        return tr("a shard has all its servers on that host")
+    if sentinels and 2 * sum(n.host != host for n in sentinels) <= len(sentinels):
+        return tr("the other hosts have no majority of the Sentinels")
+    return ""
+
+
+def window_files(
+    look: LookSettings, host: str, system: HostSystem, request: EngineRequest, engine: Engine, password: str
+) -> list[RemoteFile]:
+    """``password`` is that of the user ``gate``."""
+    spec, layout = look.spec, look.layout
+    assert spec.updates is not None
+    assert spec.updates.window is not None
+    shared = {
+        "WINDOW": spec.updates.window,
+        "ZONE": rule_of(Window.parse(spec.updates.window).zone),
+        "REBOOT": "yes" if spec.updates.reboot else "",
+        "MODE": spec.mode,
+        "FLAVOR": request.flavor,
+        "SOURCE": "releases" if request.source == "bundled" or request.is_official else request.source,
+        "PINNED": spec.engine.version or "",
+        "PASSWORD": password,
+    }
+    members = sorted((node.name, node.ports[0]) for node in look.nodes)
+    folders = {
+        node.name: layout.node(node.ports[0] if sentinel else node.port, sentinel=sentinel).name
+        for node in look.nodes
+        for sentinel in [node.kind == "sentinel"]
+        if node.host == host
+    }
+    own = {
+        # Hosts with different stamps ignore each other.
+        "STAMP": hashlib.sha256(repr((look.deployment_id, shared, members)).encode()).hexdigest(),
+        "FOLDERS": " ".join(f"{name}={folder}" for name, folder in sorted(folders.items())),
+        "NO_RESTART": no_restart_reason(spec, engine),
+        "NO_REBOOT": no_reboot_reason(look.nodes, host),
+        "SERVICE_USER": layout.user,
+        "CLI": look.cli or "",
+        "ASLEEP": layout.window_asleep,
+    }
+    return [
+        RemoteFile(layout.window_script, script("window").encode(), 0o755),
+        RemoteFile(layout.window_settings, shell_variables(shared | own).encode(), 0o600),
+        RemoteFile(layout.window_timer_file, _timer(layout).encode(), 0o644),
+        RemoteFile(layout.window_service_file, _service(layout, system).encode(), 0o644),
+    ]
+
+
+def _timer(layout: Layout) -> str:
+    return f"""\
+# Written by Redkeep.
+[Unit]
+Description=Update window of {layout.name} (Redkeep)
+
+[Timer]
+OnCalendar=*:*:00
+# A turn goes on after its reboot.
+OnBootSec=5
+AccuracySec=1
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def _service(layout: Layout, system: HostSystem) -> str:
+    quiet = "SyslogLevel=notice\nLogLevelMax=notice\n"
+    return f"""\
+# Written by Redkeep.
+[Unit]
+Description=Update window of {layout.name} (Redkeep)
+ConditionPathExists={layout.window_script}
+
+[Service]
+Type=oneshot
+ExecStart={LAUNCHER} {layout.window_script}
+SyslogIdentifier=window
+SuccessExitStatus=SIGTERM
+TimeoutStartSec={"0" if system.is_old else "infinity"}
+{"" if system.is_old else quiet}"""
+
+
+def remove_window_script(layout: Layout) -> str:
+    """The script goes last, because the plan takes it for the sign that something is left."""
+    paths = [f"{layout.base}/window", layout.window_asleep, layout.window_timer_file]
+    return (
+        f"systemctl disable -q --now {layout.window_timer} 2>/dev/null; "
+        f"systemctl stop {layout.window_service} 2>/dev/null; "
+        f"systemctl reset-failed {layout.window_service} 2>/dev/null; "
+    ) + shlex.join(["rm", "-rf", *paths, layout.window_service_file, layout.window_script])

@@ -1,0 +1,146 @@
+"""What a host remembers of its windows: the files in the folder ``window``. They survive a power cut."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import time
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+from redkeep.errors import DamagedRecord
+from redkeep.messages import tr
+from redkeep.model.formats import Document, Format
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.window.turns import Outcome, Step
+
+MEMORY = Format(tr("the record of the update window"), "")
+#: The number of lines that the log keeps.
+_LOG_LINES = 500
+
+
+@dataclass
+class Turn:
+    """This host's own turn, from the moment at which it has all votes."""
+
+    outcome: Outcome
+    boot_id: str
+    #: the version of the package before the turn, and the one that it installs; empty if it installs none
+    previous: str = ""
+    version: str = ""
+    #: its nodes that were primaries
+    primaries: list[str] = field(default_factory=list)
+    #: what was due when it began
+    work: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Report:
+    """A message to the owner. All hosts make the same ``key`` for the same news, and one of them sends it."""
+
+    key: str
+    title: str
+    lines: list[str]
+    kind: str
+    made: float
+    #: the recipients that have it
+    sent: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Opening:
+    """What a host knows of the period that is open, or whose end it has not handled yet."""
+
+    start: int = 0
+    end: int = 0
+    #: the versions in the package lists, with the time of the lists' last change
+    offered: list[str] = field(default_factory=list)
+    listed: float = 0.0
+    #: the number of attempts to refresh the lists, the time of the last one, and its error
+    refreshes: int = 0
+    refreshed: float = 0.0
+    doubt: str = ""
+    #: whether it has seen all hosts at once
+    has_met: bool = False
+    #: why something was still to do at the last look
+    obstacle: str = ""
+    is_stopped: bool = False
+    last: Outcome | None = None
+    #: the tickets of the turns that have ended, and the outcomes that no report has yet
+    ended: list[str] = field(default_factory=list)
+    outcomes: list[Outcome] = field(default_factory=list)
+    #: host -> what it leaves to the owner, and what it has not done yet
+    left: dict[str, list[str]] = field(default_factory=dict)
+    due: dict[str, list[str]] = field(default_factory=dict)
+
+
+@dataclass
+class Memory:
+    opening: Opening = field(default_factory=Opening)
+    vote: str = ""
+    step: Step = ""
+    turn: Turn | None = None
+    #: the number of windows in a row that were missed
+    missed: int = 0
+    rejected: list[str] = field(default_factory=list)
+    #: the lines about what is left to the owner that a report has had
+    told: list[str] = field(default_factory=list)
+    #: when the makers' list was last read, and last tried; and the newest fix that a report has named
+    releases_read: float = 0.0
+    releases_tried: float = 0.0
+    told_release: str = ""
+    reports: list[Report] = field(default_factory=list)
+
+    @classmethod
+    def load(cls, layout: Layout) -> Memory:
+        """Without a readable record, a host takes part again as in its first window."""
+        with suppress(FileNotFoundError, DamagedRecord):
+            return MEMORY.read(Path(layout.window_memory).read_bytes(), layout.window_memory, cls._of)
+        return cls()
+
+    @classmethod
+    def _of(cls, document: Document) -> Memory:
+        del document["version"]
+        opening, turn = document["opening"], document["turn"]
+        opening["last"] = opening["last"] and Outcome(**opening["last"])
+        opening["outcomes"] = [Outcome(**each) for each in opening["outcomes"]]
+        return cls(
+            **document
+            | {
+                "opening": Opening(**opening),
+                "turn": turn and Turn(**turn | {"outcome": Outcome(**turn["outcome"])}),
+                "reports": [Report(**each) for each in document["reports"]],
+            }
+        )
+
+    def save(self, layout: Layout) -> None:
+        _replace(Path(layout.window_memory), json.dumps(MEMORY.numbered(asdict(self))))
+
+
+def log(layout: Layout, text: str, *, shared: bool = False) -> None:
+    """Adds a line for ``redkeep log`` (``hosts/pastevents.py``). ``shared``: all hosts write the same line."""
+    text, path = " ".join(text.split()), Path(layout.window_log)
+    sys.stderr.write(text + "\n")
+    with suppress(OSError):  # a full disk
+        lines = path.read_text("utf-8", "replace").splitlines() if path.exists() else []
+        lines.append(f"{time.time():.3f} {'all' if shared else 'own'} {text}")
+        _replace(path, "\n".join(lines[-_LOG_LINES:]) + "\n")
+
+
+def _replace(path: Path, text: str) -> None:
+    with suppress(OSError, ValueError):
+        if path.read_text("utf-8") == text:
+            return
+    new = path.with_name(path.name + ".new")
+    with open(new, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)

@@ -1,0 +1,76 @@
+"""Reads, on a host, the settings that ``planning/hostfiles/window.py`` has written."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import field
+from datetime import tzinfo
+from pathlib import Path
+from typing import cast
+
+from redkeep.model.engine import Flavor
+from redkeep.model.timezones import zone_of
+from redkeep.model.values import Value
+from redkeep.model.window import Window
+from redkeep.planning.hostfiles.layout import Layout, NodePaths
+from redkeep.planning.window.due import Policy
+from redkeep.watch.hosts.settings import Settings, read_variables
+
+
+class WindowSettings(Value):
+    #: the members, as the alerts have them
+    members: Settings
+    layout: Layout
+    window: Window
+    zone: tzinfo
+    policy: Policy
+    mode: str
+    flavor: Flavor
+    #: ``package``; ``releases`` for a bundled or built server; anything else for the owner's own program
+    source: str
+    #: this host's nodes, by name
+    own: Mapping[str, NodePaths]
+    cli: str
+    #: a digest of all that must be equal on all hosts
+    stamp: str
+    #: of the user ``gate``
+    password: str = field(repr=False)
+
+    @classmethod
+    def read(cls, base: Path) -> WindowSettings:
+        members, values = Settings.read(base / "alerts"), read_variables(base / "window/settings")
+        layout = Layout(str(base), members.name, values["SERVICE_USER"])
+        folders = dict(word.split("=") for word in values["FOLDERS"].split())
+        return cls(
+            members,
+            layout,
+            Window.parse(values["WINDOW"]),
+            zone_of(values["ZONE"]),
+            Policy(bool(values["REBOOT"]), values["NO_RESTART"], values["NO_REBOOT"], values["PINNED"]),
+            values["MODE"],
+            cast("Flavor", values["FLAVOR"]),
+            values["SOURCE"],
+            {
+                name: layout.node(int(folder.removeprefix("sentinel-")), sentinel="sentinel" in folder)
+                for name, folder in folders.items()
+            },
+            values["CLI"],
+            values["STAMP"],
+            values["PASSWORD"],
+        )
+
+    @property
+    def host(self) -> str:
+        return self.members.host
+
+    @property
+    def hosts(self) -> list[str]:
+        return self.members.hosts
+
+    @property
+    def is_current(self) -> bool:
+        """False once ``apply`` has changed them."""
+        try:
+            return read_variables(Path(self.layout.window_settings)).get("STAMP") == self.stamp
+        except FileNotFoundError:
+            return False

@@ -1,0 +1,73 @@
+"""What hosts tell each other in a window, what they remember, and what the owner hears."""
+
+from types import SimpleNamespace as Stub
+
+import pytest
+
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.window.turns import Notice, Outcome
+from redkeep.watch.window import reports
+from redkeep.watch.window.board import encoded, heard_in
+from redkeep.watch.window.memory import Memory, Opening, Report, Turn
+
+KEY = b"key"
+NOTICE = Notice(True, due=["a reboot is due"], last=Outcome("a/1", ["rebooted"]))
+
+
+@pytest.fixture
+def settings(tmp_path):
+    (tmp_path / "window").mkdir()
+    return Stub(layout=Layout(str(tmp_path), "shop"), hosts=["a", "b"])
+
+
+def line(number, name, idle=0, user="gate"):
+    return f"id={number} addr=10.0.0.1:1 name={name} age=9 idle={idle} user={user}"
+
+
+def test_only_the_newest_signed_notice_of_a_host_counts():
+    forged = encoded(b"guess", "b", NOTICE)
+    lines = [line(9, encoded(KEY, "a", NOTICE), 1), line(3, encoded(KEY, "a", Notice())), line(4, forged)]
+    lines += [line(10, encoded(KEY, "c", NOTICE), user="default"), line(11, "redkeep:window:?"), line(12, "")]
+    assert heard_in(KEY, "\n".join(lines)) == {"a": (1, NOTICE)}
+
+
+def test_the_memory_survives_and_a_damaged_one_starts_anew(settings):
+    outcome = Outcome("a/1", ["rebooted"])
+    memory = Memory(Opening(1, 2, last=outcome, outcomes=[outcome]), "a/1", "reboot", Turn(outcome, "boot"))
+    memory.reports.append(Report("key", "title", ["line"], "success", 1.0))
+    memory.save(settings.layout)
+    assert Memory.load(settings.layout) == memory
+    with open(settings.layout.window_memory, "w") as file:  # noqa: PTH123
+        file.write("{")
+    assert Memory.load(settings.layout) == Memory()
+
+
+def test_all_hosts_write_one_report_with_one_key(settings):
+    outcomes = [Outcome("a/1", ["rebooted"]), Outcome("b/2", ["rebooted"])]
+    memories = [Memory(Opening(outcomes=outcomes[::order])) for order in (1, -1)]
+    for memory in memories * 2:
+        reports.end_round(settings, memory)
+    (first,), (second,) = (memory.reports for memory in memories)
+    assert (first.key, first.title, first.lines) == (
+        second.key,
+        "the window has updated a, b",
+        ["a, b: rebooted"],
+    )
+
+
+def test_what_is_left_to_the_owner_is_told_once_while_it_lasts(settings):
+    memory = Memory()
+    for left, count in ((["x"], 1), (["x"], 1), ([], 1), (["x"], 2)):
+        memory.opening = Opening(left={"a": left, "b": []})
+        reports.end_window(settings, memory)
+        assert len(memory.reports) == count
+
+
+def test_each_second_missed_window_in_a_row_gives_a_report(settings):
+    memory, counts = Memory(), []
+    for start, obstacle in enumerate(["b is off", "", "b is off", "b is off", "b is off", "b is off"]):
+        memory.opening = Opening(start, obstacle=obstacle)
+        reports.end_window(settings, memory)
+        counts.append(len(memory.reports))
+    assert counts == [0, 0, 0, 1, 1, 2]
+    assert memory.reports[0].title == "2 windows in a row were missed: b is off"
