@@ -40,6 +40,18 @@ echo 'deb [trusted=yes] copy:/srv/repository ./' >/etc/apt/sources.list.d/own.li
 apt-get update -q
 """
 
+#: Publishes the installed programs as the next release of the package, on `rocky8`.
+NEWER_RPM = r"""
+set -e
+mkdir -p /srv/rpms && cd /srv
+printf '%%global __os_install_post %%{nil}\n%%global _build_id_links none\n%%global _binary_payload w1.gzdio\n' >spec
+rpm -q --qf 'Name: redis\nVersion: %{VERSION}\nRelease: 2.el8\nSummary: -\nLicense: BSD\nAutoReqProv: no\n' redis >>spec
+printf '%%description\n%%install\nmkdir -p %%{buildroot}/usr/bin\ncp -a /usr/bin/redis-* %%{buildroot}/usr/bin\n' >>spec
+printf '%%files\n/usr/bin/redis-*\n' >>spec
+rpmbuild --quiet -bb --define '_topdir /srv/top' --define '_rpmdir /srv/rpms' spec && createrepo_c --quiet rpms
+printf '[fixes]\nname=fixes\nbaseurl=file:///srv/rpms\ngpgcheck=0\nmodule_hotfixes=1\n' >/etc/yum.repos.d/fixes.repo
+"""
+
 
 def offer_flawed(lab, hosts, later=(FIXED,), flavor="redis", vendor=""):
     """Afterwards, the hosts' package lists offer the flawed revision, and ``later`` can be published.

@@ -12,23 +12,22 @@ from tests.live.writer import Writer
 from tests.source_mirror import future_valkey
 from tests.source_mirror import publish as publish_source
 
-from .repackaged import BROKEN, FIXED, FLAW, FLAWED, offer_flawed, outdated_processes, publish, revision
+from .repackaged import (
+    BROKEN,
+    FIXED,
+    FLAW,
+    FLAWED,
+    NEWER_RPM,
+    offer_flawed,
+    outdated_processes,
+    publish,
+    revision,
+)
 from .site import NAME, Site, eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(1200)]
 
 HOSTS = ["a11", "a12", "a13"]
-#: Publishes the installed programs as the next release of the package.
-NEWER_RPM = r"""
-set -e
-mkdir -p /srv/rpms && cd /srv
-printf '%%global __os_install_post %%{nil}\n%%global _build_id_links none\n%%global _binary_payload w1.gzdio\n' >spec
-rpm -q --qf 'Name: redis\nVersion: %{VERSION}\nRelease: 2.el8\nSummary: -\nLicense: BSD\nAutoReqProv: no\n' redis >>spec
-printf '%%description\n%%install\nmkdir -p %%{buildroot}/usr/bin\ncp -a /usr/bin/redis-* %%{buildroot}/usr/bin\n' >>spec
-printf '%%files\n/usr/bin/redis-*\n' >>spec
-rpmbuild --quiet -bb --define '_topdir /srv/top' --define '_rpmdir /srv/rpms' spec && createrepo_c --quiet rpms
-printf '[fixes]\nname=fixes\nbaseurl=file:///srv/rpms\ngpgcheck=0\nmodule_hotfixes=1\n' >/etc/yum.repos.d/fixes.repo
-"""
 PACKAGE = "clients: public\naccept_risk: true\nengine: {source: package%s}\n"
 
 

@@ -1,19 +1,21 @@
 """A deployment in the lab with an update window, and the things that become due in it."""
 
 import json
+import time
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 from tests.live.servers import until
 
 from .alerted import ALERTS, BASE, alerted
-from .repackaged import FIXED, offer_flawed
+from .repackaged import FIXED, NEWER_RPM, offer_flawed, publish
 from .site import NAME
 
 HOSTS = ["a11", "a12", "a13"]
-FILE = "clients: public\naccept_risk: true\nengine: {source: package}\n" + ALERTS
+FILE = "clients: public\naccept_risk: true\n" + ALERTS
+SENTINEL, CLUSTER = (f"mode: {mode}\nengine: {{source: package}}\n" for mode in ("sentinel", "cluster"))
 #: A package manager replaces a file by renaming another one over it.
-REPLACE_LIBRARY = "f=$(realpath /usr/lib/*/libssl.so.3) && cp $f $f.new && mv $f.new $f"
+REPLACE_LIBRARY = "f=$(realpath /usr/lib/*/libm.so.6) && cp $f $f.new && mv $f.new $f"
 WANT_REBOOT = "touch /run/reboot-required"
 
 
@@ -26,21 +28,40 @@ def window(opens_in=-1, minutes=60, reboot=False):
 
 @contextmanager
 def deployed(lab, folder, text, later=(FIXED,)):
-    """The servers run a flawed package, and the window is closed."""
+    """The servers run a flawed package, and the file has no window yet."""
     with alerted(lab, folder) as hosts:
         if later:
             offer_flawed(lab, list(lab.hosts), later)
-        hosts.site.write(text + FILE + window(opens_in=600))
+        hosts.site.write(text + FILE)
         hosts.site.run("apply", "--yes", env=hosts.urls, timeout=900).ok()
         hosts.news()
         yield hosts
 
 
+def make_all_due(hosts, *, dnf):
+    """A fixed package and a reboot on each host, and a replaced library on one."""
+    if dnf:
+        hosts.on_all(NEWER_RPM + "mkdir -p /boot; touch /boot/vmlinuz-4.18.0-2")
+    else:
+        publish(hosts.site.lab, HOSTS, FIXED)
+        hosts.on_all(WANT_REBOOT)
+    hosts.site.lab.exec("a12", REPLACE_LIBRARY)
+
+
 def open_window(hosts, text, **options):
-    """It opens in a minute or two, when ``apply`` has ended also on a busy machine."""
-    hosts.site.write(text + FILE + window(**{"opens_in": 2} | options))
-    steps = hosts.site.apply()["steps"]
-    assert {step["action"] for step in steps} == {"prepare-host"}
+    """Returns the key. Neither its addition nor its change restarts a node."""
+    key, before = window(**options), processes(hosts)
+    hosts.site.write(text + FILE + key)
+    hosts.site.apply()
+    assert processes(hosts) == before
+    return key
+
+
+def processes(hosts):
+    """Returns host -> the start times of its servers and Sentinels."""
+    lab = hosts.site.lab
+    command = "for p in $(pgrep -P 1 'redis|valkey'); do cut -d ' ' -f 22 /proc/$p/stat; done"
+    return dict(zip(filter(lab.is_on, lab.hosts), hosts.on_all(command), strict=True))
 
 
 def logs(hosts):
@@ -50,17 +71,33 @@ def logs(hosts):
     )
 
 
-def await_message(hosts, seconds=900):
+def await_message(hosts, words="", seconds=900):
+    """Returns all messages up to the first one with these words."""
+    news = []
+
+    def has_come():
+        news.extend(hosts.news())
+        return any(words in message for message in news)
+
     try:
-        return until(hosts.news, seconds=seconds, what="a message")
+        until(has_come, seconds=seconds, what="a message")
     except AssertionError as error:
-        raise AssertionError(logs(hosts)) from error
+        raise AssertionError(f"{news}\n{logs(hosts)}") from error
+    return news
 
 
 def steps_of(hosts):
     """Returns host -> the step of the turn that it has, as its disk has it."""
-    files = {
-        host: hosts.site.lab.root_of(host) / f"{BASE[1:]}/window/memory.json" for host in hosts.site.lab.hosts
-    }
+    lab = hosts.site.lab
+    files = {host: lab.root_of(host) / f"{BASE[1:]}/window/memory.json" for host in lab.hosts}
     records = {host: json.loads(file.read_text()) for host, file in files.items() if file.exists()}
-    return {host: record["step"] for host, record in records.items() if record["turn"]}
+    return {host: record["step"] for host, record in records.items() if record["vote"].startswith(f"{host}/")}
+
+
+def await_step(hosts, step, also=lambda host: True):
+    """Returns the host whose turn has come to this step."""
+    deadline = time.monotonic() + 900
+    while not (found := [host for host, has in steps_of(hosts).items() if has == step and also(host)]):
+        assert time.monotonic() < deadline, logs(hosts)
+        time.sleep(0.05)
+    return found[0]

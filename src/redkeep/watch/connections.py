@@ -306,9 +306,11 @@ class _ManagedHosts:
                     not pending or clock.now() - self._pending_since > _INTERRUPTED_AFTER_S
                 )
                 last = LockHolder.read(holder)
+                command = f"redkeep {last.kind} by {last.user}" if last.user else ""
+                command = f"update window on {last.host}" if last.window_minutes else command
                 return Changes(
-                    command=f"redkeep {last.kind} by {last.user}" if last.user else "",
-                    since=datetime.fromisoformat(last.since).timestamp() if last.user else inf,
+                    command=command,
+                    since=datetime.fromisoformat(last.since).timestamp() if command else inf,
                     until=inf if running else clock.now() - float(age),
                     changed=version != self._version and not running,
                     interrupted=pending if is_certain else None,

@@ -119,6 +119,8 @@ def entry(**changed):
     ("an old priority", {"b": info(slave_priority="50")}, "sa does not see all"),
     ("an old primary", {"sb": entry(settings={"runid": "b"})}, "sb does not know the present roles"),
     ("a failover", {"sb": entry(flags=frozenset(["master", "failover_in_progress"]))}, "sb does not know"),
+    ("a Sentinel is in TILT", {"sb": fields(info={"sentinel_tilt": "1"})}, "sb would start no failover"),
+    ("a clock was set back", {"sb": entry(settings={"runid": "a", "info-refresh": "-9000"})}, "sb would start no"),
     ("a Sentinel is alone", {"sb": entry(sentinel_details=())}, "sb does not see all"),
     ("a Sentinel watches nothing", {"sb": fields(monitored=())}, "sb does not know"),
 ])  # fmt: skip

@@ -22,5 +22,8 @@ fi
 # A list keeps the time of the repository, and the folder has that of the last download.
 echo @listed; stat -c %Z /var/lib/apt/lists/partial /var/lib/apt/lists 2>/dev/null
 echo @reboot; [ ! -e /run/reboot-required ] || echo /run/reboot-required
-find /boot -maxdepth 1 -name 'vmlinuz-[1-9]*' -newerct "@$(sed -n 's/^btime //p' /proc/stat)" 2>/dev/null
+# In a container, btime is the boot of the machine around it. The start of process 1 is in hundredths of a second after that.
+started=$(cut -d ' ' -f 22 /proc/1/stat 2>/dev/null)
+booted=$(sed -n 's/^btime //p' /proc/stat)
+find /boot -maxdepth 1 -name 'vmlinuz-[1-9]*' -newerct "@$((${booted:-0} + ${started:-0} / 100 + 1))" 2>/dev/null
 true

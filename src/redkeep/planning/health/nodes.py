@@ -101,9 +101,15 @@ def _why_silent(node: DesiredNode, view: Unreachable, desired: Desired, observed
             "nodes", _NODES_ANSWER, "no", "node-down", fact, advice, command, by_hand=not command
         )
 
+    holders = (LockHolder.read(facts.lock_holder) for facts in observed.facts.values())
+    has_turn = any(holder.window_minutes and holder.host == node.host for holder in holders)
+    wait = Advice(tr("Wait for the end of its host's turn in the window"))
     if isinstance(host := observed.hosts.get(node.host), Unreachable):
-        fact, ways = ": " + tr("the host cannot be reached"), _for_absent_host(host, desired, observed)
+        fact = ": " + tr("the host cannot be reached")
+        ways = (wait,) if has_turn else _for_absent_host(host, desired, observed)
         return Condition("nodes", _NODES_ANSWER, "unknown", "host-down", fact, ways, by_hand=True)
+    if has_turn:
+        return because(": " + view.reason, wait)
     if disk := missing_disk(node, observed):
         fact, advice = missing_disk_problem(node, disk)
         return because(": " + fact, advice)

@@ -91,6 +91,11 @@ def _sentinel_obstacles(views: Mapping[str, NodeView]) -> Iterator[str]:
             if entry is None or [entry.settings.get("runid")] != primaries or entry.flags != {"master"}:
                 yield tr("{node} does not know the present roles yet", node=name)
                 continue
+            # After its clock was set back, a Sentinel asks no server until the clock has caught up.
+            if view.info.get("sentinel_tilt") == "1" or entry.settings.get("info-refresh", "").startswith(
+                "-"
+            ):
+                yield tr("{node} would start no failover: its clock has jumped, or it was blocked", node=name)
             known = {
                 (peer.run_id, peer.fields.get("slave-priority"))
                 for peer in entry.replica_details
