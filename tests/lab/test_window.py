@@ -32,7 +32,7 @@ from .windows import (
 
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(2400)]
 
-UNITS = f"ls /etc/systemd/system /etc/systemd/system/*.wants {BASE} {BASE}/bin | grep window"
+UNITS = f"ls /etc/systemd/system /etc/systemd/system/*.wants {BASE}/bin | grep window"
 
 
 @pytest.mark.parametrize("manager", ["apt", "dnf"])
@@ -49,6 +49,8 @@ def test_a_package_a_library_and_a_reboot_reach_all_hosts(fresh_lab, tmp_path, m
             open_window(hosts, text, reboot=True)
             first = await_step(hosts, "install")
             site.run("restart", "--yes").error(1, "installing fixes in their window", "wait about")
+            await_step(hosts, "restart")
+            site.run("plan").error(1, "wait about")
             (message,) = await_message(hosts, seconds=1500)
         assert message.startswith(f"{NAME}: the window has updated a11, a12, a13\n"), message + logs(hosts)
         assert "a11, a12, a13: rebooted" in message
@@ -103,6 +105,7 @@ def test_without_failover_the_hosts_only_send_a_message(fresh_lab, tmp_path):
         site.apply()
         assert (hosts.on_all(UNITS), processes(hosts)) == (["", ""], before)
         assert (site.status()["window"], site.run("plan", "--json").json["steps"]) == (None, [])
+        assert "leaves an update" in site.run("log").stdout
         open_window(hosts, text, opens_in=600)
         site.run("destroy", "--yes").ok()
         assert hosts.on_all(UNITS) == ["", ""]

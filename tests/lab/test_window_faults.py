@@ -73,6 +73,8 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
             (message,) = (each for each in news + hosts.news() if "the window" in each)
             if "was stopped" in message:
                 assert sum(processes(hosts)[host] != before[host] for host in HOSTS) == 1
+                kept = lab.exec(holder, "cat /opt/redkeep/engines/*/version").stdout
+                assert kept.endswith((f"-{FLAWED}\n", f"-{FIXED}\n"))  # the way back was on the disk
                 open_window(hosts, text, reboot=True, minutes=90)
                 message = await_message(hosts, "the window")[-1]
         assert "the window has updated" in message, message + logs(hosts)

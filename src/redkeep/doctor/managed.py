@@ -47,6 +47,7 @@ from redkeep.run.health.loadfailures import start_logs
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session
+from redkeep.state.lock import lock_holder, window_turn
 from redkeep.wire.client import Client, Opener, direct
 
 
@@ -94,8 +95,9 @@ async def examine_deployment(
     replays = await asyncio.gather(*(at_next_start(deployment.fleet, n, state.observed) for n in servers))
     steps: tuple[Step, ...] = ()
     plan_error = ""
-    # The planned steps are offered as repairs. During a migration, they would not be repairs.
-    if not applied.edit.waits and MIGRATE not in deployment.unfinished.requests:
+    turn = window_turn(lock_holder(state.observed)[1])
+    # The planned steps are offered as repairs. During a migration or a turn in the window, they would not be repairs.
+    if not (applied.edit.waits or turn or MIGRATE in deployment.unfinished.requests):
         try:  # for the proxies, see rules/endpoint.py
             steps = steps_left(replace(applied_state.desired, proxies=()), applied_state.observed)
         except RedkeepError as error:
@@ -118,6 +120,7 @@ async def examine_deployment(
         migration=assessment.migration,
         steps=steps,
         plan_error=plan_error,
+        window_turn=turn,
         promotions={primary.name: remedy for primary, remedy in promotions(state.desired, state.observed)},
         modules=frozenset(module.name for module in state.desired.modules),
         load_remedies={

@@ -365,6 +365,8 @@ class Checkup(Value):
     steps: tuple[Step, ...] = ()
     #: why ``redkeep apply`` could make no plan, so that ``steps`` is unknown
     plan_error: str = ""
+    #: during a turn in the update window: says so, and how long to wait
+    window_turn: tuple[str, str] | None = None
     #: name of a primary that is down -> how to replace it by a replica
     promotions: Mapping[str, Remedy] = field(default_factory=dict)
     #: name of a server that cannot load its files -> what to do

@@ -71,6 +71,10 @@ class Window(Value):
         if not (zone := named or offset):
             raise ValueError(tr("the window needs a time zone, because the hosts' zone might not be yours"))
         days = _days(f"{before} {after.replace(offset[0], ' ') if offset else after}")
+        if period["part0"] == "晚上" and start < 6 * 60 and days != _ALL_DAYS:
+            raise ValueError(
+                tr("the night of a day ends on the next day, so name that day, with 24-hour times")
+            )
         last_day = (period["day"] or "").replace("次日", "")
         if (last_day and _days(last_day) != ((days[-1] + (end <= start)) % 7,)) or (
             period["day"] == "次日" and end > start

@@ -106,6 +106,13 @@ def require_unlocked(observed: Observed, *, for_restore: bool = False) -> None:
         raise _locked_error(host, holder)
 
 
+def require_no_turn(observed: Observed) -> None:
+    """Raises ``LockedError`` during a turn in the update window, whose steps would look like damage."""
+    host, holder = lock_holder(observed)
+    if window_turn(holder):
+        raise _locked_error(host, holder)
+
+
 def gave_way_error(host: str) -> LockedError:
     return LockedError(
         tr("the backup was stopped, because a restore has begun"),

@@ -61,6 +61,7 @@ def test_other_windows(typed, written):
         ('"Sun 03:00-25:00 UTC"', "not a time of day"),
         ('"Sun 03:00-03:00 UTC"', "ends when it begins"),
         ('"Fri 23:00-Sun 01:00 UTC"', "24 hours"),
+        ('"周日 晚上12点到2点 北京时间"', "ends on the next day"),
         ("true", "a start and an end"),
         ("1" * 300 + "x", "longer than"),
     ],

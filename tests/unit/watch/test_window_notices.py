@@ -1,16 +1,20 @@
 """What hosts tell each other in a window, what they remember, and what the owner hears."""
 
+import re
 from types import SimpleNamespace as Stub
 
 import pytest
 
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.window.turns import Notice, Outcome
+from redkeep.watch.texts import Texts
 from redkeep.watch.window import reports
 from redkeep.watch.window.board import encoded, heard_in
 from redkeep.watch.window.memory import Memory, Opening, Report, Turn
 
 KEY = b"key"
+INSTALLED, REBOOTED = "installed redis-server 7.0-2 in place of 7.0-1", "rebooted the system"
+RESTARTED = "restarted the nodes that ran the old {}".format
 NOTICE = Notice(True, due=["a reboot is due"], last=Outcome("a/1", ["rebooted"]))
 
 
@@ -48,11 +52,30 @@ def test_all_hosts_write_one_report_with_one_key(settings):
     for memory in memories * 2:
         reports.end_round(settings, memory)
     (first,), (second,) = (memory.reports for memory in memories)
-    assert (first.key, first.title, first.lines) == (
+    assert (first.key, first.title, first.lines[:1]) == (
         second.key,
         "the window has updated a, b",
         ["a, b: rebooted"],
     )
+
+
+def test_a_round_gives_one_message_in_the_order_of_the_steps(settings):
+    outcomes = [
+        Outcome("a1/1", [INSTALLED, RESTARTED("redis-server"), REBOOTED]),
+        Outcome("a2/2", [INSTALLED, RESTARTED("libssl.so.3"), REBOOTED]),
+    ]
+    memory = Memory(Opening(outcomes=outcomes))
+    reports.end_round(settings, memory)
+    reports.end_window(settings, memory)
+    (report,) = memory.reports
+    assert report.lines[:4] == [
+        f"a1, a2: {INSTALLED}",
+        f"a1: {RESTARTED('redis-server')}",
+        f"a2: {RESTARTED('libssl.so.3')}",
+        f"a1, a2: {REBOOTED}",
+    ]
+    chinese = " ".join(Texts("zh").quoted("".join(line)) for line in (report.title, *report.lines))
+    assert set(re.findall("[a-z]+", chinese)) == {"a", "redis", "server", "libssl", "so"}
 
 
 def test_what_is_left_to_the_owner_is_told_once_while_it_lasts(settings):

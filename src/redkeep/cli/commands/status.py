@@ -173,8 +173,13 @@ def _proxy_table(result: Status) -> str:
 
 
 def _ending(result: Status) -> str:
+    window = result.window
+    if window and window.turn and result.state == "ok":
+        return ""
     if result.updates and result.state == "ok" and (lines := result.updates.lines(time.time())):
         lines += [tr("What to do: {command}", command=result.updates.next)] if result.updates.next else []
+        if window and not (window.only_tells or window.stopped or result.updates.flaws):
+            lines.append(tr("Or wait for the window, which sends a message about what it leaves to you."))
         return tr("Updates:\n") + bullets(lines)
     if result.state in ("degraded", "down") and not result.problems:
         return tr("For the cause and what to do: {check}", check=Run("check"))

@@ -133,6 +133,9 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
             severity="info" if migration.healthy else None,
             why=tr("Roles and failover are checked again after the migration."),
         )
+    if turn := checkup.window_turn:
+        why = tr("That host's nodes can be down meanwhile. Check again afterwards.")
+        yield FindingDraft(tr("deployment"), *turn, why=why, severity="info")
     if checkup.plan_error:
         yield FindingDraft(
             tr("deployment"),

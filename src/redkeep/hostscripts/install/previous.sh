@@ -56,6 +56,7 @@ case $1 in
             package_version "$SERVER" >"$folder.new/version"
             sh -c "$DESCRIBE" sh "$SERVER" >"$folder.new/package"
             rm -rf "$folder" && mv "$folder.new" "$folder"
+            sync # they are also the way back after a power cut during the installation
         fi
         ;;
     version) cat "$folder/version" ;;

@@ -122,10 +122,12 @@ TimeoutStartSec={"0" if system.is_old else "infinity"}
 
 
 def remove_window_script(layout: Layout) -> str:
-    """The script goes last, because the plan takes it for the sign that something is left."""
-    paths = [f"{layout.base}/window", layout.window_asleep, layout.window_timer_file]
+    """Keeps the log. The script goes last, because the plan takes it for the sign that something is left."""
+    paths = [layout.window_settings, layout.window_memory, layout.window_unread, layout.window_asleep]
     return (
         f"systemctl disable -q --now {layout.window_timer} 2>/dev/null; "
         f"systemctl stop {layout.window_service} 2>/dev/null; "
         f"systemctl reset-failed {layout.window_service} 2>/dev/null; "
-    ) + shlex.join(["rm", "-rf", *paths, layout.window_service_file, layout.window_script])
+    ) + shlex.join(
+        ["rm", "-rf", *paths, layout.window_timer_file, layout.window_service_file, layout.window_script]
+    )

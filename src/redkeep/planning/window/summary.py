@@ -8,6 +8,8 @@ from typing import Any
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
+from redkeep.model.lockholder import LockHolder
+from redkeep.model.sizes import duration
 from redkeep.model.timezones import rule_of, zone_of
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -27,6 +29,8 @@ class WindowStatus(Value):
     #: of the hosts that answer: those whose timer does not run, and those that cannot read the makers' list
     stopped: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
+    #: the host whose turn it is
+    turn: str | None = None
 
     @classmethod
     def of(cls, desired: Desired, observed: Observed, now: float) -> WindowStatus | None:
@@ -36,6 +40,7 @@ class WindowStatus(Value):
         window = Window.parse(spec.updates.window)
         period = window.next(now, zone_of(rule_of(window.zone) or rule_of("+00:00")))
         hosts = [(host, facts) for name, host in desired.hosts.items() if (facts := observed.facts.get(name))]
+        holders = (LockHolder.read(facts.lock_holder) for _, facts in hosts)
         return cls(
             window,
             spec.updates.reboot,
@@ -44,6 +49,7 @@ class WindowStatus(Value):
             no_restart_reason(spec, desired.nodes[0].engine),
             tuple(h.name for h, facts in hosts if facts.services.get(h.layout.window_timer) != "active"),
             tuple(h.name for h, facts in hosts if h.layout.window_unread in facts.existing_paths),
+            next((holder.host for holder in holders if holder.window_minutes), None),
         )
 
     def _moment(self, second: int) -> datetime:
@@ -51,13 +57,12 @@ class WindowStatus(Value):
 
     @property
     def when(self) -> str:
+        window = str(self.window)
+        if self.window.end <= self.window.start:  # the hours might have been swapped
+            window = joined(", ", [window, duration(self.period.end - self.period.start)])
         if self.is_open:
-            return tr(
-                "{window}; open until {end:%H:%M}", window=self.window, end=self._moment(self.period.end)
-            )
-        return tr(
-            "{window}; next on {start:%Y-%m-%d}", window=self.window, start=self._moment(self.period.start)
-        )
+            return tr("{window}; open until {end:%H:%M}", window=window, end=self._moment(self.period.end))
+        return tr("{window}; next on {start:%Y-%m-%d}", window=window, start=self._moment(self.period.start))
 
     @property
     def effect(self) -> str:
@@ -67,9 +72,7 @@ class WindowStatus(Value):
 
     @property
     def lines(self) -> list[str]:
-        lines = [tr("Window: {when}", when=self.when)]
-        if self.only_tells:
-            lines[0] = joined("; ", [lines[0], self.effect])
+        lines = [joined("; ", [tr("Window: {when}", when=self.when), self.effect])]
         if self.stopped:
             text = tr(
                 "Window: its timer does not run on {hosts}. To start it: {apply}",
@@ -94,5 +97,5 @@ class WindowStatus(Value):
             "end": self._moment(self.period.end).isoformat(),
             "open": self.is_open,
             "only_message": bool(self.only_tells),
-            **self.as_dict("reboot", "stopped", "unread"),
+            **self.as_dict("reboot", "stopped", "unread", "turn"),
         }

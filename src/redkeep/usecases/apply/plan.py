@@ -65,6 +65,7 @@ from redkeep.run.readahead import Read
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
 from redkeep.run.slotmoves.moduledata import require_movable
+from redkeep.state.lock import require_no_turn
 from redkeep.state.secrets.passwords import (
     password_from_environment,
     require_same_backup_key,
@@ -265,6 +266,7 @@ def reads_of_plan(request: Request) -> tuple[Read, ...]:
 async def observe_for_plan(deployment: Session, request: Request) -> State:
     """Observes the deployment, and adds to the request: the engine, and the rest of an interrupted restart."""
     state = await current_state(deployment, request=replace(request, tries_settings=True))
+    require_no_turn(state.observed)
     state = await settle_engine(deployment, state)
     remaining = restarts_left(deployment.unfinished, state.observed) | await replicas_to_copy(
         deployment, state

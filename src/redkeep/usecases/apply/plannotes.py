@@ -89,6 +89,8 @@ def plan_notes(
         yield tr("updates: the window needs root and systemd, so nothing happens by itself")
     elif existing and (window := WindowStatus.of(state.desired, observed, time.time())):
         yield tr("updates: {when}; {effect}", when=window.when, effect=window.effect)
+    elif spec.updates and spec.updates.reboot and not spec.has_window:
+        yield tr("warning: {text}", text=tr("updates.reboot has no effect without updates.window"))
     if together := reboots_together(observed.facts):
         yield tr("warning: {text}", text=joined(": ", [together.text, together.advice]))
     yield limit_note(spec, state.placement, observed)

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -33,10 +33,11 @@ def add(memory: Memory, key: object, title: str, lines: Sequence[str], kind: str
     memory.reports.append(Report(digest, title, list(lines), kind, time.time()))
 
 
-def _by_host(texts: Mapping[str, Iterable[str]]) -> list[str]:
-    """Names the hosts with the same text together."""
+def _by_host(texts: Mapping[str, Sequence[str]]) -> list[str]:
+    """Names the hosts with the same text together, and keeps each host's order."""
     hosts = by_key((text, host) for host in sorted(texts) for text in texts[host])
-    return [tr("{host}: {what}", host=listed(names), what=text) for text, names in hosts.items()]
+    order = sorted(hosts, key=lambda text: max(texts[host].index(text) for host in hosts[text]))
+    return [tr("{host}: {what}", host=listed(hosts[text]), what=text) for text in order]
 
 
 def end_round(settings: WindowSettings, memory: Memory) -> None:
@@ -66,6 +67,7 @@ def end_round(settings: WindowSettings, memory: Memory) -> None:
     elif changes:
         title = tr("the window has updated {hosts}", hosts=listed(sorted(changes)))
         log(settings.layout, title, shared=True)
+        lines.append(tr("Afterwards, all nodes were healthy and in sync."))
         if waiting := sorted(host for host, due in opening.due.items() if due):
             lines.append(tr("These hosts wait for the next window: {hosts}", hosts=listed(waiting)))
         add(memory, key, title, lines, "success")

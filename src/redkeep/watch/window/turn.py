@@ -73,13 +73,12 @@ class TurnWork:
     async def resume(self) -> None:
         """Ends a turn that an earlier run has begun."""
         try:
-            facts = (await self._host.look()).facts
-            if self._memory.step == "reboot" and facts.boot_id != self._turn.boot_id:
-                self._note(tr("rebooted"))
+            look = await self._host.look()
+            if self._memory.step == "reboot" and look.facts.boot_id != self._turn.boot_id:
+                self._note(tr("rebooted the system"))
             elif self._memory.step != "finish":
                 if self._turn.version:  # the package manager might have been stopped halfway
-                    await package.install(self._host.installation(facts, self._turn.version))
-                    await self._try_program(self._host.installation(facts))
+                    await self._install_version(look, is_noted=self._memory.step != "install")
                 raise EngineError(tr("its turn was interrupted"))
             await self._finish()
         except RedkeepError as error:
@@ -126,17 +125,21 @@ class TurnWork:
         await self._begin("install")
         self._turn.previous, self._turn.version = look.signs.package.version, look.due.version
         self._memory.save(self._settings.layout)
-        job = self._host.installation(look.facts, look.due.version)
+        await self._install_version(look, is_noted=False)
+
+    async def _install_version(self, look: Look, *, is_noted: bool) -> None:
+        job, owner = self._host.installation(look.facts, self._turn.version), look.signs.package
         await package.install(job)
         await self._try_program(job)
-        self._note(
-            tr(
-                "installed {package} {version} in place of {previous}",
-                package=look.signs.package.name,
-                version=self._turn.version,
-                previous=self._turn.previous,
+        if not is_noted:
+            self._note(
+                tr(
+                    "installed {package} {version} in place of {previous}",
+                    package=owner.name if owner else f"{self._settings.flavor}-server",
+                    version=self._turn.version,
+                    previous=self._turn.previous,
+                )
             )
-        )
 
     async def _try_program(self, job: Installation) -> None:
         """Finds most broken packages before a server has stopped. With TLS, the switchover needs the package's client."""
@@ -159,9 +162,7 @@ class TurnWork:
         finally:
             if restarted:
                 files = sorted({file for name in restarted for file in look.signs.replaced[name]})
-                self._note(
-                    tr("restarted {nodes}, for {files}", nodes=listed(restarted), files=listed(files, 3))
-                )
+                self._note(tr("restarted the nodes that ran the old {files}", files=listed(files, 3)))
 
     async def _restart(self, name: str) -> None:
         unit, before = self._settings.own[name].unit, self._views[name]
