@@ -50,6 +50,7 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
     lab, text = fresh_lab(HOSTS, real_disks=True), (SENTINEL if mode == "sentinel" else CLUSTER) + PLAIN
     with deployed(lab, tmp_path, text) as hosts:
         site, before = hosts.site, processes(hosts)
+        primaries = [node["name"] for node in site.primaries()]
         publish(lab, HOSTS, FLAWED, FIXED)
         hosts.on_all(f"{WANT_REBOOT if step == 'reboot' else ':'}; sync -f /srv")
         with writes(site) as writer:
@@ -80,6 +81,7 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
         assert "the window has updated" in message, message + logs(hosts)
         assert {revision(lab, host) for host in HOSTS} == {FIXED}
         assert not any(outdated_processes(lab, host) for host in HOSTS)
+        assert mode == "sentinel" or [node["name"] for node in site.primaries()] == primaries
         assert hosts.on_all("dpkg --audit") == [""] * 3
         assert (site.wait_ok()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
 
@@ -145,3 +147,28 @@ def test_an_apply_in_the_middle_waits_and_the_round_goes_on(fresh_lab, tmp_path,
             news = await_message(hosts, "a13")
         assert all("the window has updated" in message for message in news), news
         assert (site.wait_ok()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
+
+
+def test_what_else_happens_on_the_hosts_is_respected(fresh_lab, tmp_path):
+    """Another installation, a hold, a sign that outlasts a reboot, an inhibitor, and the loss of a host that only votes."""
+    lab, text = fresh_lab(HOSTS), SENTINEL + PLAIN
+    with deployed(lab, tmp_path, text) as hosts:
+        publish(lab, ["a11"], FIXED)
+        lab.exec("a11", "apt-mark hold redis-tools")
+        lab.exec("a12", f"echo 'f /run/reboot-required' >/etc/tmpfiles.d/sign.conf; {WANT_REBOOT}")
+        lab.exec("a13", "systemctl unmask systemd-logind; systemctl start systemd-logind")
+        lab.exec("a13", f"systemd-run systemd-inhibit --what=shutdown sleep 3000; {WANT_REBOOT}")
+        hook = "DPkg::Pre-Invoke::=until [ -e /run/go ]; do sleep 1; done"
+        lab.exec("a12", f"systemd-run apt-get -y -o '{hook}' --reinstall install redis-tools")
+        before = processes(hosts)
+        open_window(hosts, text, reboot=True)
+        until(lambda: "is installing packages on a12" in logs(hosts), seconds=300, what="the obstacle")
+        assert processes(hosts) == before
+        lab.exec("a12", "touch /run/go")
+        (message,) = await_message(hosts)
+        parts = ("has updated a12\n", "on hold", "/run/reboot-required still asks", "blocks shutdowns")
+        assert all(words in message for words in parts), message + logs(hosts)
+        lab.exec("a12", REPLACE_LIBRARY)
+        await_step(hosts, "restart")
+        lab.power_cut("a13")
+        await_message(hosts, "a13 fell silent in the turn of a12")

@@ -33,6 +33,9 @@ LIBRARY = {"replaced": {"a:6379": ("libssl.so.3",)}}
     ("a fix that did not start", {"offered": ("5:7.0.17-1",)}, {}, ("", (), False), ""),
     ("a pinned series", FIX, {"pinned": "7.0"}, ("5:7.0.16-1", (), False), ""),
     ("a pinned version", FIX, {"pinned": "7.0.15"}, ("", (), False), "pins the server"),
+    ("a hold", FIX | {"is_on_hold": True}, {}, ("", (), False), "on hold"),
+    ("a sign that stays", {"wants_reboot": True, "lasting_sign": "/sign"}, {"may_reboot": True}, ("", (), False), "/sign"),
+    ("an inhibitor", {"wants_reboot": True, "is_inhibited": True}, {"may_reboot": True}, ("", (), False), "blocks"),
     ("a library", LIBRARY, {}, ("", ("a:6379",), False), ""),
     ("the proxy", {"replaced_in_proxy": ("haproxy",)}, {}, ("", (), False), "disconnect"),
     ("a reboot", {"wants_reboot": True}, {"may_reboot": True}, ("", (), True), ""),
@@ -185,8 +188,12 @@ def test_votes():
     ],
 )
 def test_when_the_voters_give_up(step, silent, held, words):
-    found = turns.overdue("b/1", step, silent_s=silent, held_s=held)
+    found = turns.overdue("b/1", step, silent_s={"b": silent, "c": 1}, held_s=held)
     assert (words in found, bool(found)) == (True, bool(words))
+
+
+def test_a_reboot_does_not_excuse_the_silence_of_another_host():
+    assert "c fell silent" in turns.overdue("b/1", "reboot", silent_s={"b": 60, "c": 60}, held_s=60)
 
 
 TIMER = ["OnCalendar=*-*-* 6:00", "RandomizedDelaySec=60m"]

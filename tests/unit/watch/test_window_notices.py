@@ -78,6 +78,14 @@ def test_a_round_gives_one_message_in_the_order_of_the_steps(settings):
     assert set(re.findall("[a-z]+", chinese)) == {"a", "redis", "server", "libssl", "so"}
 
 
+def test_a_host_whose_lists_lack_the_fix_is_named(settings):
+    nothing, outcome = {"a": [], "b": [], "c": []}, Outcome("a/1", [INSTALLED], previous="7.0-1")
+    installed = {"a": "7.0-2", "b": "7.0-1", "c": "8.0-1"}
+    memory = Memory(Opening(outcomes=[outcome], left=nothing, due=nothing, installed=installed))
+    reports.end_round(settings, memory)
+    assert memory.reports[0].lines[-1] == "The package lists of b lack that fix."
+
+
 def test_what_is_left_to_the_owner_is_told_once_while_it_lasts(settings):
     memory = Memory()
     for left, count in ((["x"], 1), (["x"], 1), ([], 1), (["x"], 2)):

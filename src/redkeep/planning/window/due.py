@@ -32,10 +32,16 @@ class Signs(Value):
     #: its versions in the package lists, the preferred one first
     offered: Sequence[str] = ()
     rpm: bool = False
+    #: whether ``apt-mark hold`` keeps it
+    is_on_hold: bool = False
     #: node -> the program and libraries that were replaced while it runs; the same for the proxy
     replaced: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     replaced_in_proxy: tuple[str, ...] = ()
     wants_reboot: bool = False
+    #: the file that asks for a reboot, if it was still there after the window's last reboot
+    lasting_sign: str = ""
+    #: whether a program blocks shutdowns
+    is_inhibited: bool = False
     #: the other deployments with servers on this host
     neighbours: Sequence[str] = ()
 
@@ -65,11 +71,11 @@ def due_on(signs: Signs, policy: Policy, rejected: Collection[str]) -> Due:
     package, version = signs.package, ""
     fix = newest_fix(package.version, signs.offered, rpm=signs.rpm) if package else ""
     if package and fix and fix not in rejected:
-        is_held = policy.pinned and not version_matches(policy.pinned, fix)
+        against = tr("the package is on hold (apt-mark showhold)") if signs.is_on_hold else ""
+        if policy.pinned and not version_matches(policy.pinned, fix):
+            against = tr("the deployment file pins the server")
         what = tr("{package} {version} is available", package=package.name, version=fix)
-        version = (
-            fix if is_allowed(what, tr("the deployment file pins the server") if is_held else "") else ""
-        )
+        version = fix if is_allowed(what, against) else ""
     files = tuple(sorted({file for files in signs.replaced.values() for file in files}))
     restarts = bool(files) and is_allowed(DueRestart(files, tuple(signs.replaced)).text, "")
     if signs.replaced_in_proxy:
@@ -82,6 +88,10 @@ def due_on(signs: Signs, policy: Policy, rejected: Collection[str]) -> Due:
 def _against_reboot(signs: Signs, policy: Policy) -> str:
     if not policy.may_reboot:
         return tr("the deployment file does not allow it (updates.reboot)")
+    if signs.lasting_sign:
+        return tr("{file} still asks for it after the last reboot", file=signs.lasting_sign)
+    if signs.is_inhibited:
+        return tr("a program blocks shutdowns (systemd-inhibit --list)")
     if signs.neighbours:
         return tr("the host also has servers of {names}", names=listed(signs.neighbours))
     return policy.no_reboot

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from redkeep.messages import tr
+from redkeep.model.finding import listed
 from redkeep.model.sizes import duration
 
 #: How far a turn is. The voters repeat it, and the holder begins a step only after they have.
@@ -20,6 +21,8 @@ Step = Literal["", "ask", "install", "restart", "reboot", "finish"]
 
 #: Seconds for which the holder may be silent: in a reboot (as in ``run/steps/reboot.py``), and in any other step.
 REBOOT_SECONDS, SILENT_SECONDS = 600, 90
+#: Seconds for which any other host may be silent. That is no planned change, and the locks hold back the alerts.
+_VOTER_SECONDS = 45
 #: Seconds after which a turn is over for the voters, whatever the holder says.
 TURN_SECONDS = 1800
 
@@ -34,6 +37,8 @@ class Outcome:
     failure: str = ""
     #: a version of the package that did not start. No host installs it again.
     rejected: str = ""
+    #: the version of the package before the turn; empty if the turn installed none
+    previous: str = ""
 
     @property
     def host(self) -> str:
@@ -52,6 +57,8 @@ class Notice:
     due: list[str] = field(default_factory=list)
     left: list[str] = field(default_factory=list)
     reboots: bool = False
+    #: the version of its package
+    installed: str = ""
     #: why no turn can begin, as far as only this host sees it
     obstacle: str = ""
     #: why it might not know all that is due
@@ -101,10 +108,12 @@ def lacking_votes(ticket: str, step: Step, hosts: Collection[str], notices: Noti
     return [h for h in hosts if h not in notices or (notices[h].vote, notices[h].step) != (ticket, step)]
 
 
-def overdue(ticket: str, step: Step, *, silent_s: float, held_s: float) -> str:
-    """Says why a voter stops the round. Empty while it waits for the holder."""
+def overdue(ticket: str, step: Step, *, silent_s: Mapping[str, float], held_s: float) -> str:
+    """Says why a voter stops the round. Empty while it waits for the holder. ``silent_s`` has the other hosts."""
     host = holder_of(ticket)
-    if silent_s > (REBOOT_SECONDS if step == "reboot" else SILENT_SECONDS):
+    if lost := [other for other in silent_s if other != host and silent_s[other] > _VOTER_SECONDS]:
+        return tr("{hosts} fell silent in the turn of {host}", hosts=listed(lost), host=host)
+    if silent_s[host] > (REBOOT_SECONDS if step == "reboot" else SILENT_SECONDS):
         if step == "reboot":
             return tr("{host} has not returned from its reboot", host=host)
         return tr("{host} fell silent in its turn", host=host)

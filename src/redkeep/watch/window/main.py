@@ -47,10 +47,12 @@ async def run(settings: WindowSettings) -> None:
     if not memory.vote and releases.is_due(settings, memory, opens=opens):
         await releases.read(settings, memory)
     memory.save(layout)
+    if memory.reports and not memory.vote:  # before restarts erase the marks of what other hosts have sent
+        await reports.send(settings, memory)
     if memory.vote or (memory.opening.end and not memory.opening.is_stopped):
         await Round(settings, memory).run()
-    if memory.reports:
-        await reports.send(settings, memory)
+        if memory.reports:
+            await reports.send(settings, memory)
     memory.save(layout)
     asleep = f"{settings.stamp} {int(time.time())} {int(_next_run(settings, memory))}\n"
     await asyncio.to_thread(Path(layout.window_asleep).write_text, asleep, "ascii")

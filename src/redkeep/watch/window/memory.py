@@ -27,8 +27,7 @@ class Turn:
 
     outcome: Outcome
     boot_id: str
-    #: the version of the package before the turn, and the one that it installs; empty if it installs none
-    previous: str = ""
+    #: the version of the package that it installs; empty if it installs none
     version: str = ""
     #: its nodes that were primaries
     primaries: list[str] = field(default_factory=list)
@@ -74,6 +73,8 @@ class Opening:
     #: host -> what it leaves to the owner, and what it has not done yet
     left: dict[str, list[str]] = field(default_factory=dict)
     due: dict[str, list[str]] = field(default_factory=dict)
+    #: host -> the version of its package
+    installed: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass
@@ -85,6 +86,8 @@ class Memory:
     #: the number of windows in a row that were missed
     missed: int = 0
     rejected: list[str] = field(default_factory=list)
+    #: whether the system has asked for a reboot ever since the window's last one
+    is_reboot_futile: bool = False
     #: the lines about what is left to the owner that a report has had
     told: list[str] = field(default_factory=list)
     #: when the makers' list was last read, and last tried; and the newest fix that a report has named

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import shlex
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -30,6 +32,7 @@ from redkeep.watch.window.settings import WindowSettings
 _REFRESHES, _RETRY_S = 3, 300
 #: Seconds after a command in which no turn begins.
 _QUIET_S = 45
+_PACKAGE_LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/rpm/.rpm.lock")
 #: These files change with the package lists.
 _LISTS = ("var/lib/apt/lists", "var/cache/dnf/*/repodata/repomd.xml", "var/cache/yum/*/*/*/repomd.xml")
 
@@ -73,10 +76,12 @@ class OwnHost:
                 program=f"{settings.flavor}-server",
                 host=settings.host,
             )
+        self._memory.is_reboot_futile &= bool(software.reboot)
         signs = Signs(
             owner,
             self._memory.opening.offered,
             facts.family == "dnf",
+            bool(owner and await self._is_on_hold(owner)),
             {
                 n: files
                 for n, paths in settings.own.items()
@@ -84,10 +89,12 @@ class OwnHost:
             },
             facts.replaced_files.get("endpoint", ()),
             bool(software.reboot),
+            software.reboot if self._memory.is_reboot_futile else "",
+            bool(software.reboot) and await self._is_inhibited(),
             self._neighbours(),
         )
         obstacle = host_obstacle(settings.host, facts, settings.own, self._requests())
-        obstacle = obstacle or self._recent_command() or self._backup()
+        obstacle = obstacle or self._recent_command() or self._backup() or self.other_installation()
         return Look(facts, signs, due_on(signs, settings.policy, self._memory.rejected), obstacle)
 
     @property
@@ -120,6 +127,29 @@ class OwnHost:
                 host=self._settings.host,
                 error=error[:200],
             )
+
+    async def _is_on_hold(self, owner: Package) -> bool:
+        """dnf does not offer the versions that it holds back."""
+        family = owner.name.removesuffix("-server") + "-*"
+        query = shlex.join(["dpkg-query", "-W", "-f", "${db:Status-Want} ", family])
+        return "hold" in (await self.shell.run(query, check=False)).stdout.split()
+
+    async def _is_inhibited(self) -> bool:
+        """Before version 257, systemd lets root reboot in spite of that."""
+        query = "org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager BlockInhibited"
+        return "shutdown" in (await self.shell.run(f"busctl get-property {query}", check=False)).stdout
+
+    def other_installation(self) -> str:
+        """A restart could meet half of the new libraries, and a reboot half of a new kernel."""
+        for lock in _PACKAGE_LOCKS:
+            try:
+                with Path(lock).open("rb") as file:
+                    os.lockf(file.fileno(), os.F_TEST, 0)
+            except FileNotFoundError:
+                continue
+            except (PermissionError, BlockingIOError):
+                return tr("another program is installing packages on {host}", host=self._settings.host)
+        return ""
 
     def _neighbours(self) -> list[str]:
         timers = Path(self._settings.layout.keep_timer_file).parent.glob("redkeep-*-keep.timer")

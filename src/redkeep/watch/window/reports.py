@@ -13,6 +13,7 @@ from pathlib import Path
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import by_key, listed
+from redkeep.model.sizes import duration
 from redkeep.watch import notify
 from redkeep.watch.hosts.marks import TICK_S, Marks
 from redkeep.watch.hosts.recipients import Recipients
@@ -22,6 +23,8 @@ from redkeep.watch.window.settings import WindowSettings
 
 #: Seconds for which a host looks back for another host's mark, and for which it tries to send.
 _SAME_NEWS_S, _GIVE_UP_S = 3600, 2 * 86400
+#: Seconds after which a message says that it is late.
+_LATE_S = 300
 #: The number of turns that a host waits for, while another one is sending.
 _ATTEMPTS = 15
 #: Maximum number of lines about hosts, so that a service's limit never cuts off the advice.
@@ -70,6 +73,10 @@ def end_round(settings: WindowSettings, memory: Memory) -> None:
         lines.append(tr("Afterwards, all nodes were healthy and in sync."))
         if waiting := sorted(host for host, due in opening.due.items() if due):
             lines.append(tr("These hosts wait for the next window: {hosts}", hosts=listed(waiting)))
+        replaced = {each.previous for each in outcomes if each.previous}
+        behind = {host for host, version in opening.installed.items() if version in replaced}
+        if behind := {h for h in behind - changes.keys() if not (opening.due[h] or opening.left[h])}:
+            lines.append(tr("The package lists of {hosts} lack that fix.", hosts=listed(sorted(behind))))
         add(memory, key, title, lines, "success")
     elif is_news:
         title = tr("the window leaves an update to you")
@@ -106,7 +113,10 @@ async def send(settings: WindowSettings, memory: Memory) -> None:
         async def serve(recipient: str, url: str) -> None:
             for report in memory.reports:
                 title = texts.titled(settings.members.name, texts.quoted(report.title))
-                text = "\n".join(map(texts.quoted, report.lines)) or title
+                lines, age = report.lines, time.time() - report.made
+                if age > _LATE_S:
+                    lines = [*lines, tr("This message is {time} late.", time=duration(age))]
+                text = "\n".join(map(texts.quoted, lines)) or title
                 if recipient not in report.sent and await _send_once(
                     marks, recipient, url, report, title, text
                 ):

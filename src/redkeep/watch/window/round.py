@@ -83,7 +83,8 @@ class Round:
         )
         if look is None:
             return notice
-        due = look.due
+        due, package = look.due, look.signs.package
+        notice.installed = package.version if package else ""
         return replace(notice, due=[*due.work], left=[*due.left], reboots=due.reboot, obstacle=look.obstacle)
 
     async def _take_part(self) -> None:
@@ -118,8 +119,9 @@ class Round:
         for host, notice in notices.items():
             if notice.last:
                 self._note_outcome(notice.last)
-            if notice.is_open and not notice.obstacle:
+            if (notice.is_open or notice.last) and not notice.obstacle:
                 self._opening.left[host], self._opening.due[host] = notice.left, notice.due
+                self._opening.installed[host] = notice.installed
 
     def _note_outcome(self, outcome: Outcome) -> None:
         opening, memory = self._opening, self._memory
@@ -213,7 +215,9 @@ class Round:
             return
         if holder in notices:
             memory.step = notices[holder].step or memory.step
-        silent_s, held_s = self._board.silence(holder), time.monotonic() - self._voted_at
+        others = {*self._settings.hosts, holder} - {self._settings.host}
+        silent_s = {host: self._board.silence(host) for host in sorted(others)}
+        held_s = time.monotonic() - self._voted_at
         if failure := turns.overdue(memory.vote, memory.step, silent_s=silent_s, held_s=held_s):
             self._note_outcome(Outcome(memory.vote, failure=failure))
             await self._end_vote()

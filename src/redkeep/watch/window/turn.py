@@ -75,6 +75,7 @@ class TurnWork:
         try:
             look = await self._host.look()
             if self._memory.step == "reboot" and look.facts.boot_id != self._turn.boot_id:
+                self._memory.is_reboot_futile = look.signs.wants_reboot
                 self._note(tr("rebooted the system"))
             elif self._memory.step != "finish":
                 if self._turn.version:  # the package manager might have been stopped halfway
@@ -94,10 +95,14 @@ class TurnWork:
         log(self._settings.layout, change)
 
     async def _begin(self, step: Step) -> None:
-        """Returns when all hosts have voted for the step, and all nodes are healthy and in sync."""
+        """Returns when all hosts have voted for the step, all nodes are healthy, and no other installation runs."""
+
+        async def obstacle() -> str:
+            return await self._lacking_votes() or self._host.other_installation()
+
         self._memory.step = step
         self._memory.save(self._settings.layout)
-        await self._wait_until_healthy(self._lacking_votes)
+        await self._wait_until_healthy(obstacle)
 
     async def _wait_until_healthy(self, also: Callable[[], Awaitable[str]] | None = None) -> None:
         self._views = await self._nodes.views()
@@ -123,7 +128,7 @@ class TurnWork:
     async def _install(self, look: Look) -> None:
         assert look.signs.package is not None
         await self._begin("install")
-        self._turn.previous, self._turn.version = look.signs.package.version, look.due.version
+        self._turn.outcome.previous, self._turn.version = look.signs.package.version, look.due.version
         self._memory.save(self._settings.layout)
         await self._install_version(look, is_noted=False)
 
@@ -137,7 +142,7 @@ class TurnWork:
                     "installed {package} {version} in place of {previous}",
                     package=owner.name if owner else f"{self._settings.flavor}-server",
                     version=self._turn.version,
-                    previous=self._turn.previous,
+                    previous=self._turn.outcome.previous,
                 )
             )
 
@@ -235,16 +240,21 @@ class TurnWork:
         self._memory.save(self._settings.layout)
         await self._wait_until_healthy()
         await self._wait_for_files()
-        for name in self._turn.primaries if self._settings.mode == "cluster" else ():
-            await self._take_role_back(name)
+        await self._take_roles_back()
         await self._wait_until_healthy()
         still_due = [work for work in (await self._host.look()).due.work if work in self._turn.work]
         if still_due and self._is_open:  # or this host would take one turn after the other
             raise EngineError(tr("this is still due after its turn: {work}", work=still_due[0]))
 
-    async def _take_role_back(self, name: str) -> None:
-        """Otherwise a round would leave most primaries on one host, whose loss no election could make good."""
+    async def _take_roles_back(self) -> None:
+        """Otherwise a round would leave most primaries on one host, whose loss no election could make good.
 
+        This stops no node, so it needs no votes. No other host can begin before this one has ended its turn.
+        """
+        for name in self._turn.primaries if self._settings.mode == "cluster" else ():
+            await self._take_role_back(name)
+
+    async def _take_role_back(self, name: str) -> None:
         async def is_primary() -> bool:
             view = await self._nodes.view(name)
             return isinstance(view, NodeView) and view.role == "primary"
@@ -252,7 +262,7 @@ class TurnWork:
         for _ in range(3):
             if await is_primary():
                 return
-            await self._begin("finish")
+            await self._wait_until_healthy()
             with suppress(WireError):
                 await self._nodes.use(name, lambda client: client.call("CLUSTER", "FAILOVER"))
             await wait_for(
@@ -272,6 +282,8 @@ class TurnWork:
                 self._note(
                     tr("could not go back to the previous package: {reason}", reason=second.what[:300])
                 )
+        with suppress(RedkeepError):
+            await self._take_roles_back()
 
     async def _go_back(self, *, is_broken: bool) -> None:
         """A node that crashes later must not meet a program with which no node has started."""
@@ -286,9 +298,9 @@ class TurnWork:
         is_unproven = all(program_is_replaced(look.signs.replaced.get(name, ())) for name in own)
         if is_broken:
             self._turn.outcome.rejected = self._turn.version
-        if not (is_broken or is_unproven) or not await package.go_back(job, self._turn.previous):
+        if not (is_broken or is_unproven) or not await package.go_back(job, self._turn.outcome.previous):
             return
-        self._note(tr("went back to {version}", version=self._turn.previous))
+        self._note(tr("went back to {version}", version=self._turn.outcome.previous))
         for name, paths in own.items():
             if not isinstance(await self._nodes.view(name), NodeView):
                 await self._host.shell.run(f"systemctl restart --no-block {paths.unit}")
