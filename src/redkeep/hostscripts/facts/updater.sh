@@ -3,13 +3,13 @@
 timer_settings() { systemctl cat "$1" | grep -E '^ *(OnCalendar|RandomizedDelaySec)='; }
 
 unattended_reboot() {
-    files=$(grep -lsiE '^[^/#]*Automatic-Reboot +"(true|yes|on|1)"' /etc/apt/apt.conf /etc/apt/apt.conf.d/*)
-    if [ -z "$files" ] || [ ! -e /usr/bin/unattended-upgrade ]; then return; fi
+    asking=$(grep -lsiE '^[^/#]*Automatic-Reboot +"(true|yes|on|1)"' /etc/apt/apt.conf /etc/apt/apt.conf.d/*)
+    if [ -z "$asking" ] || [ ! -e /usr/bin/unattended-upgrade ]; then return; fi
     reboots='' at=now days=0 periodic=1
     eval "$(apt-config shell reboots Unattended-Upgrade::Automatic-Reboot/b at Unattended-Upgrade::Automatic-Reboot-Time \
         days APT::Periodic::Unattended-Upgrade periodic APT::Periodic::Enable)"
     if [ "$reboots" = true ] && [ "$days" != 0 ] && [ "$periodic" != 0 ] && systemctl -q is-enabled apt-daily-upgrade.timer; then
-        echo "unattended-upgrades $(echo "$files" | tail -n 1) $(date +%z) $at"
+        echo "unattended-upgrades $(echo "$asking" | tail -n 1) $(date +%z) $at"
         timer_settings apt-daily-upgrade.timer
     fi
 }
@@ -27,4 +27,4 @@ dnf_reboot() {
     done
 }
 
-echo @updater; if [ $manager = systemd ]; then unattended_reboot; dnf_reboot; fi 2>/dev/null
+echo @updater; if [ $manager = systemd ]; then (unattended_reboot; dnf_reboot); fi 2>/dev/null
