@@ -166,17 +166,21 @@ def test_plan_and_check_warn_of_an_updater_that_reboots_all_hosts(fresh_lab, tmp
     settings = 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Automatic-Reboot "true";\n'
     with deployed(lab, tmp_path, SENTINEL, later=()) as hosts:
 
-        def warnings(*times):
+        def rules_and_plan(*times):
             for host, at in zip(HOSTS, times, strict=True):
                 file = lab.root_of(host) / "etc/apt/apt.conf.d/52reboot"
                 file.write_text(f'{settings}Unattended-Upgrade::Automatic-Reboot-Time "{at}";\n')
             findings = hosts.site.run("check", "--json").json["findings"]
             said = " ".join(hosts.site.run("plan").transcript.split())
-            return "reboots-together" in {each["rule"] for each in findings}, "at the same time" in said
+            return {each["rule"] for each in findings}, said
 
         hosts.on_all(
             "touch /usr/bin/unattended-upgrade; systemctl unmask apt-daily-upgrade.timer; "
             "systemctl enable apt-daily-upgrade.timer"
         )
-        assert warnings("02:00", "02:00", "04:00") == (True, True)
-        assert warnings("02:00", "03:00", "04:00") == (False, False)
+        rules, plan = rules_and_plan("02:00", "02:00", "04:00")
+        assert "reboots-together" in rules
+        assert "at the same time" in plan
+        rules, plan = rules_and_plan("02:00", "03:00", "04:00")
+        assert "reboots-together" not in rules
+        assert "at the same time" not in plan

@@ -101,7 +101,8 @@ def test_commands_are_in_code_blocks(lang: str, topic: str) -> None:
     check_section = text.split(f"## {HEADINGS[lang][2]}\n")[1].split("\n## ")[0]
     assert "```sh\n" in check_section
     # These do not concern servers.
-    if topic not in ("second-computer", "backup-overdue", "alerts-failing", "containers-blocked"):
+    others = ("second-computer", "backup-overdue", "alerts-failing", "containers-blocked", "reboots-together")
+    if topic not in others:
         assert any(in_code and "redis-cli" in line for in_code, line in lines(check_section))
     for in_code, line in lines(text):
         assert in_code or not re.match(r"\s*(redis-cli|sysctl|systemctl|openssl|printf) ", line), line

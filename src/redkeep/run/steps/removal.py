@@ -237,11 +237,11 @@ def remove_timers_script(layout: Layout) -> str:
         f"systemctl disable -q --now {units}.timer 2>/dev/null; "
         f"systemctl disable -q --now {units}-writes.timer 2>/dev/null; "
         f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
-        f"{remove_window_script(layout)}; rm -rf {layout.base}/window; "
+        f"{remove_window_script(layout)}; "
         f"{remove_alerts_script(layout, systemd=True)}; "
         f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
-        f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit}; "
-        f"rm -f {layout.http_proxy} {layout.keep_timer_file} {layout.keep_service_file} "
+        f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit} "
+        f"{layout.base}/window {layout.http_proxy} {layout.keep_timer_file} {layout.keep_service_file} "
         f"/etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
     )
 
