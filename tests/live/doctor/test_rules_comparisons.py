@@ -52,7 +52,10 @@ class TestClients:
             client = sentinel.client(client_name="shop")
             with meanwhile(lambda: client.set("a", 1), times=30):
                 assert "Sentinel mode" in found("misdirected-clients", sentinel, "name shop").fix
-            with meanwhile(lambda: client.sentinel_get_master_addr_by_name("shop"), times=30):
+            primary = server.client(client_name="shop")
+            with meanwhile(
+                lambda: (client.sentinel_get_master_addr_by_name("shop"), primary.set("a", 1)), times=30
+            ):
                 assert not doctor(sentinel).of("misdirected-clients")
 
     def test_writers_and_publishers_at_a_replica(self, binary, tmp_path):
