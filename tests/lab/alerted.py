@@ -1,12 +1,13 @@
 """A deployment in the lab whose hosts send alerts to a webhook on the lab's internet."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 
 from tests.live.receiver import Receiver
 from tests.live.servers import until
 
+from .errors import LabError
 from .site import NAME, Site
 
 ALERTS = "alerts: {to: [{env: SHOP_ALERTS}], from: hosts}\n"
@@ -35,10 +36,13 @@ class Alerted:
 
     def on_all(self, command):
         lab = self.site.lab
+
+        def output(host):
+            with suppress(LabError):  # it is off, or has just begun to reboot
+                return lab.exec(host, command, check=False).stdout
+
         with ThreadPoolExecutor() as pool:
-            return list(
-                pool.map(lambda h: lab.exec(h, command, check=False).stdout, filter(lab.is_on, lab.hosts))
-            )
+            return [text for text in pool.map(output, filter(lab.is_on, lab.hosts)) if text is not None]
 
     def look(self):
         """Does now what the timers would do within a minute, and returns the news."""

@@ -62,6 +62,8 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
             if step == "reboot":  # a slow reboot is no news
                 status = site.run("status").stdout
                 assert ("Wait for the end of its host's turn" in status, "--lost" in status) == (True, False)
+                assert "redkeep apply" not in status + site.run("check").stdout
+                site.run("apply", "--yes").error(1, "wait about")
                 assert hosts.look() == []
             assert processes(hosts).items() < before.items()
             lab.power_on(holder)

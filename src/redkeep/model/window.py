@@ -75,9 +75,12 @@ class Window(Value):
             raise ValueError(
                 tr("the night of a day ends on the next day, so name that day, with 24-hour times")
             )
+        is_next_day = end <= start
+        if period["hour0"] == "24":  # the end of that day
+            days, is_next_day = tuple(sorted((day + 1) % 7 for day in days)), True
         last_day = (period["day"] or "").replace("次日", "")
         if (last_day and _days(last_day) != ((days[-1] + (end <= start)) % 7,)) or (
-            period["day"] == "次日" and end > start
+            period["day"] == "次日" and not is_next_day
         ):
             raise ValueError(tr("a window can last 24 hours at most"))
         return cls(days, start, end, zone_name(zone[0]))

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from redkeep.errors import RedkeepError, RefusedError
+from redkeep.errors import HostUnreachable, RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.messages import tr
@@ -31,6 +31,7 @@ from redkeep.run.waiting import REPORT_TO
 from redkeep.state import appliedfile, format0, members
 from redkeep.state.hostrecords import read_host_records
 from redkeep.state.localstate import LocalState
+from redkeep.state.lock import require_no_turn_on
 from redkeep.state.secrets.hostsecrets import load_from_hosts
 from redkeep.state.secrets.keyring import Keyring
 from redkeep.state.secrets.passwords import (
@@ -167,7 +168,12 @@ async def open_deployment(
             hides_edit=spec != written,
             written=written if spec != written else None,
         )
-        yield deployment
+        try:
+            yield deployment
+        except HostUnreachable:
+            if spec.has_window:
+                await require_no_turn_on(fleet.reachable_hosts.values(), layout.base)
+            raise
         await deployment.end_changes()
 
 

@@ -19,7 +19,7 @@ from contextvars import ContextVar
 
 from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
-from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr, trn
 from redkeep.messages.recognition import recognized
@@ -111,6 +111,14 @@ def require_no_turn(observed: Observed) -> None:
     host, holder = lock_holder(observed)
     if window_turn(holder):
         raise _locked_error(host, holder)
+
+
+async def require_no_turn_on(hosts: Collection[Host], base: str) -> None:
+    """Like ``require_no_turn``, for a command that has just lost a host: it might be rebooting in its turn."""
+    queries = (gather_facts(host, FactsQuery(base)) for host in hosts)
+    for facts in await asyncio.gather(*queries, return_exceptions=True):
+        if not isinstance(facts, BaseException) and window_turn(facts.lock_holder):
+            raise _locked_error("", facts.lock_holder)
 
 
 def gave_way_error(host: str) -> LockedError:

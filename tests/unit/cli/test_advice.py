@@ -236,6 +236,13 @@ def test_a_postponed_command_is_replaced_in_every_language(typed):
     assert not any(word in translated(postponing.text(hint), "zh") for word in ("once", "again"))
 
 
+def test_during_a_turn_in_the_window_no_change_is_advised(typed):
+    postponing = Postponing({}, None, repairs=False, is_turn=True)
+    for run in (Run("apply"), Run("cli", "a:1", "REPLICAOF", "b", "1")):
+        assert postponing.text(run) == f"{run.command} (only if this outlasts the turn in the update window)"
+    assert postponing.text(Run("log")) == "redkeep log"
+
+
 def test_the_source_turns_no_command_into_a_plain_string():
     def is_run(node):
         return isinstance(node, ast.Call) and getattr(node.func, "id", "") in ("Run", "again")

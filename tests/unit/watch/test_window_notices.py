@@ -1,11 +1,14 @@
 """What hosts tell each other in a window, what they remember, and what the owner hears."""
 
+import json
 import re
+from dataclasses import replace
 from types import SimpleNamespace as Stub
 
 import pytest
 
 from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.window.due import Policy, Signs, due_on
 from redkeep.planning.window.turns import Notice, Outcome
 from redkeep.watch.texts import Texts
 from redkeep.watch.window import reports
@@ -74,8 +77,18 @@ def test_a_round_gives_one_message_in_the_order_of_the_steps(settings):
         f"a2: {RESTARTED('libssl.so.3')}",
         f"a1, a2: {REBOOTED}",
     ]
-    chinese = " ".join(Texts("zh").quoted("".join(line)) for line in (report.title, *report.lines))
+    chinese = " ".join(Texts("zh").quoted(line) for line in (report.title, *report.lines))
     assert set(re.findall("[a-z]+", chinese)) == {"a", "redis", "server", "libssl", "so"}
+
+
+def test_what_is_due_and_what_is_left_can_be_translated(settings):
+    signs = Signs(replaced={"a:1": ("libssl.so.3",), "a:2": ("libssl.so.3",)}, wants_reboot=True)
+    work = "; ".join(due_on(signs, Policy(may_reboot=True), ()).work)
+    assert Texts("zh").quoted(work).endswith("仍在运行旧代码；主机需要重启")
+    left = due_on(replace(signs, lasting_sign="/run/x"), Policy(may_reboot=True), ()).left
+    memory = Memory(Opening(left={"a": json.loads(json.dumps(left))}))
+    reports.end_round(settings, memory)
+    assert re.findall("[a-z]+", Texts("zh").quoted(memory.reports[0].lines[0])) == ["a", "run", "x"]
 
 
 def test_a_host_whose_lists_lack_the_fix_is_named(settings):

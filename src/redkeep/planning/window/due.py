@@ -63,7 +63,7 @@ def due_on(signs: Signs, policy: Policy, rejected: Collection[str]) -> Due:
 
     def is_allowed(what: str, reason: str) -> bool:
         if reason := policy.no_restart or reason:
-            left.append(tr("{what}, but {reason}", what=what, reason=reason))
+            left.append(what + "; " + tr("that is left to you, because {reason}", reason=reason))
         else:
             work.append(what)
         return not reason
@@ -89,7 +89,7 @@ def _against_reboot(signs: Signs, policy: Policy) -> str:
     if not policy.may_reboot:
         return tr("the deployment file does not allow it (updates.reboot)")
     if signs.lasting_sign:
-        return tr("{file} still asks for it after the last reboot", file=signs.lasting_sign)
+        return tr("the file {file} still asks for it after the last reboot", file=signs.lasting_sign)
     if signs.is_inhibited:
         return tr("a program blocks shutdowns (systemd-inhibit --list)")
     if signs.neighbours:

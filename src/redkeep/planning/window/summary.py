@@ -5,11 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from redkeep.messages import joined, tr
+from redkeep.messages import joined, tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
 from redkeep.model.lockholder import LockHolder
-from redkeep.model.sizes import duration
 from redkeep.model.timezones import rule_of, zone_of
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
@@ -59,7 +58,8 @@ class WindowStatus(Value):
     def when(self) -> str:
         window = str(self.window)
         if self.window.end <= self.window.start:  # the hours might have been swapped
-            window = joined(", ", [window, duration(self.period.end - self.period.start)])
+            hours = round((self.period.end - self.period.start) / 3600, 2)
+            window = joined(", ", [window, trn("{count:g} hour", "{count:g} hours", hours)])
         if self.is_open:
             return tr("{window}; open until {end:%H:%M}", window=window, end=self._moment(self.period.end))
         return tr("{window}; next on {start:%Y-%m-%d}", window=window, start=self._moment(self.period.start))

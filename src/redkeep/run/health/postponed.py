@@ -22,6 +22,7 @@ from redkeep.run.door import GUARDS, blocked_by
 from redkeep.run.leftout import leave_out_missing
 from redkeep.run.preconditions import require_majority
 from redkeep.run.session import Session
+from redkeep.state.lock import lock_holder, window_turn
 
 
 class Postponing(Value):
@@ -35,6 +36,8 @@ class Postponing(Value):
     has_majority: bool = True
     #: whether ``apply`` can leave these hosts out
     applies_without: bool = True
+    #: whether a host has its turn in the update window, whose steps look like damage
+    is_turn: bool = False
 
     def text(self, text: str) -> str:
         """A refused command becomes its name, with what it waits for."""
@@ -71,6 +74,8 @@ class Postponing(Value):
             row = "apply (repair)"
         elif row == "migrate" and self.migration:
             row = "migrate (begun)"
+        if self.is_turn and row in (*GUARDS, "cli"):
+            return tr("{name} (only if this outlasts the turn in the update window)", name=run.command)
         if row not in GUARDS:
             return ""
         if half := blocked_by(row, self.requests, self.migration):
@@ -96,7 +101,8 @@ def ask_door(deployment: Session, state: State, migration: Facts | None, *, repa
             return True
         return False
 
-    door = Postponing(deployment.unfinished.requests, migration, repairs)
+    is_turn = bool(window_turn(lock_holder(state.observed)[1]))
+    door = Postponing(deployment.unfinished.requests, migration, repairs, is_turn=is_turn)
     absent = tuple(host.name for host in deployment.spec.hosts if host.name not in state.observed.facts)
     if not absent:
         return door

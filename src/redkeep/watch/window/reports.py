@@ -33,7 +33,9 @@ _MAX_LINES = 10
 
 def add(memory: Memory, key: object, title: str, lines: Sequence[str], kind: str) -> None:
     digest = hashlib.sha256(repr(key).encode()).hexdigest()[:16]
-    memory.reports.append(Report(digest, title, list(lines), kind, time.time()))
+    # As plain strings, so that ``send`` also recognizes the parts that came from other hosts.
+    title, *lines = ("".join(text) for text in (title, *lines))
+    memory.reports.append(Report(digest, title, lines, kind, time.time()))
 
 
 def _by_host(texts: Mapping[str, Sequence[str]]) -> list[str]:
