@@ -14,6 +14,7 @@ import pytest
 from redkeep.errors import LockedError
 from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
+from redkeep.model.lockholder import window_line
 from redkeep.state import lock
 from redkeep.state.lock import locked
 
@@ -42,6 +43,22 @@ async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
         held = await gather_facts(LocalHost(), query, root=False)
     assert (free.lock_holder, "(apply)" in held.lock_holder) == ("", True)
     assert free.acl_lines == held.acl_lines == (f"{users}:user exporter on nopass ~* +info",)
+
+
+@pytest.mark.quick
+async def test_a_turn_is_found_without_waiting_for_the_lost_host(tmp_path):
+    class Lost(LocalHost):
+        async def run(self, *_, **__):
+            await asyncio.Event().wait()
+
+    hosts, base = [Lost(), LocalHost(sudo=False), LocalHost(sudo=False)], str(tmp_path)
+    async with asyncio.timeout(30):
+        async with locked([(LocalHost(), base)], purpose="apply"):
+            await lock.require_no_turn_on(hosts, base)
+            (tmp_path / OPERATOR_LOCK).write_text(window_line("a", 3))
+            with pytest.raises(LockedError, match="a has its turn"):
+                await lock.require_no_turn_on(hosts, base)
+        await lock.require_no_turn_on(hosts, base)
 
 
 @pytest.mark.quick

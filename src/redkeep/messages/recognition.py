@@ -101,7 +101,7 @@ def _pattern(template: str) -> re.Pattern[str]:
             value = r" *[-+]?\d[\d,.:% -]*?"
         elif letters < _FEW_LETTERS and ":%Y" not in template:  # a date is specific enough
             value = r"redkeep (?:(?![.,;:] ).)+?|(?![a-z]+(?!\S))\S+"
-        elif name == "nodes" and index:
+        elif name == "nodes" and index:  # a list of names must not swallow the next clause
             value = r"(?:(?!; ).)*?"
         else:  # a value at the beginning must not swallow the text that was joined before the message
             value = r"(?:(?![.;:] ).)*?" if index == 0 and not literal else ".*?"

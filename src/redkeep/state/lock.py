@@ -16,6 +16,7 @@ import shlex
 import socket
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextvars import ContextVar
+from itertools import islice
 
 from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
@@ -28,7 +29,7 @@ from redkeep.model.lockholder import LockHolder, operator_line
 from redkeep.model.sizes import duration
 from redkeep.model.topology import Observed
 from redkeep.planning.window.turns import TURN_SECONDS
-from redkeep.tasks import raise_first_error
+from redkeep.tasks import in_background, raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
 #: The holder, and the session on each host, of the lock that this task holds.
@@ -114,11 +115,15 @@ def require_no_turn(observed: Observed) -> None:
 
 
 async def require_no_turn_on(hosts: Collection[Host], base: str) -> None:
-    """Like ``require_no_turn``, for a command that has just lost a host: it might be rebooting in its turn."""
-    queries = (gather_facts(host, FactsQuery(base)) for host in hosts)
-    for facts in await asyncio.gather(*queries, return_exceptions=True):
-        if not isinstance(facts, BaseException) and window_turn(facts.lock_holder):
-            raise _locked_error("", facts.lock_holder)
+    """Like ``require_no_turn``, for a command that has just lost a host: it might be rebooting in its turn.
+
+    That host can be among ``hosts``, so this waits only for most of them.
+    """
+    async with in_background(*(gather_facts(host, FactsQuery(base)) for host in hosts)) as queries:
+        for answer in islice(asyncio.as_completed(queries), len(hosts) // 2 + 1):
+            with contextlib.suppress(HostError):
+                if window_turn(holder := (await answer).lock_holder):
+                    raise _locked_error("", holder)
 
 
 def gave_way_error(host: str) -> LockedError:

@@ -11,12 +11,14 @@ from redkeep.model.nextstart import NextStart
 from redkeep.model.ownupdater import parse_own_reboot
 from redkeep.model.process import Package
 from redkeep.model.topology import Address, NodeView, ReplicaLine, SentinelEntry, SentinelPeer, Unreachable
+from redkeep.model.window import Period, Window
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.window import no_reboot_reason, no_restart_reason
 from redkeep.planning.window import turns
 from redkeep.planning.window.due import Policy, Signs, due_on
 from redkeep.planning.window.ownupdater import reboots_together
 from redkeep.planning.window.readiness import deployment_obstacle, host_obstacle
+from redkeep.planning.window.summary import WindowStatus
 from redkeep.planning.window.turns import Notice
 
 ENGINE, AT = Engine("redis", Version(7, 0, 15)), Address("10.0.0.1", 6379)
@@ -211,3 +213,8 @@ def test_which_hosts_their_own_updater_reboots_together(times, hosts):
     facts = {host: Stub(own_reboot=parse_own_reboot(each)) for host, each in zip(HOSTS, lines, strict=True)}
     found = reboots_together(facts)
     assert "".join(found.hosts if found else ()) == hosts
+
+
+def test_a_window_past_midnight_has_its_exact_length():
+    status = WindowStatus(Window.parse("Sun 23:00-11:30 UTC"), False, Period(0, 45_000), is_open=False)
+    assert ", 12.5 hours;" in status.when
