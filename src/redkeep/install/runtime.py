@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import gzip
 import hashlib
 import io
 import os
@@ -14,6 +15,8 @@ import posixpath
 import shlex
 import sys
 import tarfile
+import threading
+from collections.abc import Collection, Iterator
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -21,7 +24,7 @@ from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.base import Host
 from redkeep.install import condaforge
 from redkeep.install.installation import Notify, install_folder
-from redkeep.install.unpacking import is_whole, unpack, whole_test
+from redkeep.install.unpacking import Compression, is_whole, reads_xz, unpack, whole_test
 from redkeep.messages import tr
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -29,8 +32,8 @@ from redkeep.model.values import Value
 _PACKAGE = Path(__file__).parents[1]
 #: The folders of the package that no job imports.
 _NOT_ON_HOSTS = frozenset(
-    {
-        "__pycache__",
+    f"redkeep/{name}"
+    for name in (
         "bench",
         "cli",
         "doctor",
@@ -40,8 +43,16 @@ _NOT_ON_HOSTS = frozenset(
         "rescue",
         "runbooks",
         "sizing",
-    }
+        "watch/web",
+    )
 )
+#: If a host's system is too old for this Python, one of these fails to load.
+_COMPILED_MODULES = "_ssl, _hashlib, zlib, hiredis, pydantic_core._pydantic_core"
+
+_PACKING = threading.Lock()
+
+#: the name and content of each file
+_Files = tuple[tuple[str, bytes], ...]
 
 
 class NoRuntime(EngineError):
@@ -68,13 +79,13 @@ def python_path(host: Host, facts: HostFacts) -> str:
     return next((f"{base}/{each.folder}/bin/python" for each in programs if each.name == "python"), "")
 
 
-async def _folders(host: Host, facts: HostFacts, libraries: tuple[str, ...]) -> tuple[Runtime, list[str]]:
+def _folders(host: Host, facts: HostFacts, libraries: tuple[str, ...]) -> tuple[Runtime, list[str]]:
     """Returns the runtime, and its folders on the host: Python, Redkeep's code, and the libraries if there are any."""
     program = python_path(host, facts)
     python = program.removesuffix("/bin/python")
     base = posixpath.dirname(python)
-    code = f"{base}/code-{(await asyncio.to_thread(_code))[0]}"
-    more = [f"{base}/libraries-{(await asyncio.to_thread(_libraries, libraries))[0]}"] if libraries else []
+    code = f"{base}/code-{_code()[0]}"
+    more = [f"{base}/libraries-{_libraries(libraries)[0]}"] if libraries else []
     return Runtime(program, ":".join([code, f"{python}/site-packages", *more])), [python, code, *more]
 
 
@@ -86,7 +97,7 @@ async def find(host: Host, facts: HostFacts, libraries: tuple[str, ...] = ()) ->
         return Runtime(sys.executable, ":".join(map(str, paths)))
     if not python_path(host, facts):
         return None
-    runtime, folders = await _folders(host, facts, libraries)
+    runtime, folders = _folders(host, facts, libraries)
     test = f"{whole_test(*folders)}\n{shlex.quote(runtime.program)} --version"
     return runtime if (await host.run(test, check=False)).ok else None
 
@@ -107,20 +118,18 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
             tr("Redkeep has no Python for {architecture} processors", architecture=facts.architecture),
             where=where,
         )
-    runtime, (python, code) = await _folders(host, facts, ())
+    runtime, (python, code) = _folders(host, facts, ())
     base, (_, files) = posixpath.dirname(python), _code()
     try:
-        await asyncio.gather(condaforge.copy(program, host, base, note), unpack(host, _packed(files), code))
-        # The import compiles most modules, which would otherwise delay the first job by seconds.
-        warm_up = [
+        await asyncio.gather(condaforge.copy(program, host, base, note), _send(host, files, code))
+        proof = [
             "env",
             f"PYTHONPATH={runtime.modules}",
             runtime.program,
-            "-P",
-            "-c",
-            "import redkeep.keys.direct",
+            "-Pc",
+            f"import {_COMPILED_MODULES}",
         ]
-        await host.run(shlex.join(warm_up), title=tr("starting Python"), timeout=300)
+        await host.run(shlex.join(proof), title=tr("starting Python"), timeout=300)
     except (EngineError, CommandFailed) as error:
         raise NoRuntime(error.what, where=error.where or where, next=error.next) from None
     return runtime
@@ -131,42 +140,66 @@ async def install_with(libraries: tuple[str, ...], host: Host, facts: HostFacts,
     if found := await find(host, facts, libraries):
         return found
     await install(host, facts, note)
-    runtime, (*_, folder) = await _folders(host, facts, libraries)
+    runtime, (*_, folder) = _folders(host, facts, libraries)
     if not await is_whole(host, folder):
-        await unpack(host, _packed(_libraries(libraries)[1]), folder)
+        await _send(host, _libraries(libraries)[1], folder)
     return runtime
 
 
+async def _send(host: Host, files: _Files, folder: str) -> None:
+    compression: Compression = "xz" if await reads_xz(host) else "gz"
+
+    def pack_once() -> bytes:
+        with _PACKING:
+            return _packed(files, compression)
+
+    # On a busy computer, packing in the loop would delay the heartbeats of the lock.
+    await unpack(host, await asyncio.to_thread(pack_once), folder, compression)
+
+
 @functools.cache
-def _libraries(names: tuple[str, ...]) -> tuple[str, tuple[tuple[str, bytes], ...]]:
+def _libraries(names: tuple[str, ...]) -> tuple[str, _Files]:
     """Like ``_code``. Leaves out a package that is not installed."""
     folders = [Path(spec.origin).parent for name in names if (spec := find_spec(name)) and spec.origin]
-    files = tuple(
-        (path.relative_to(folder.parent).as_posix(), path.read_bytes())
-        for folder in folders
-        for path in sorted(folder.rglob("*"))
-        if path.suffix not in (".pyc", ".pyi", ".so") and path.is_file()
-    )
-    return hashlib.sha256(repr(files).encode()).hexdigest()[:12], files
+    return _with_digest(tuple(file for folder in folders for file in _read(folder)))
 
 
 @functools.cache
-def _code() -> tuple[str, tuple[tuple[str, bytes], ...]]:
-    """Returns a digest of the files that hosts get, and the name and content of each."""
-    files = []
-    for path in sorted(_PACKAGE.rglob("*")):
-        parts = path.relative_to(_PACKAGE).parts
-        if parts[0] not in _NOT_ON_HOSTS and {"__pycache__", "web"}.isdisjoint(parts) and path.is_file():
-            files.append(("/".join(("redkeep", *parts)), path.read_bytes()))
-    return hashlib.sha256(repr(files).encode()).hexdigest()[:12], tuple(files)
+def _code() -> tuple[str, _Files]:
+    """Returns a digest of the files that hosts get, and those files."""
+    return _with_digest(tuple(_read(_PACKAGE, _NOT_ON_HOSTS)))
+
+
+def _read(package: Path, left_out: Collection[str] = ()) -> Iterator[tuple[str, bytes]]:
+    """Every ``apply`` reads these thousand files, which takes several times as long with ``Path.rglob``."""
+    for folder, subfolders, names in os.walk(package):
+        relative = os.path.relpath(folder, package.parent)
+        subfolders[:] = sorted(
+            name for name in subfolders if name != "__pycache__" and f"{relative}/{name}" not in left_out
+        )
+        for name in sorted(names):
+            if not name.endswith((".pyc", ".pyi", ".so")):
+                with open(f"{folder}/{name}", "rb") as file:  # noqa: PTH123
+                    yield f"{relative}/{name}", file.read()
+
+
+def _with_digest(files: _Files) -> tuple[str, _Files]:
+    digest = hashlib.sha256()
+    for name, content in files:
+        digest.update(f"{name} {len(content)}\n".encode() + content)
+    return digest.hexdigest()[:12], files
 
 
 @functools.cache
-def _packed(files: tuple[tuple[str, bytes], ...]) -> bytes:
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=6) as archive:
+def _packed(files: _Files, compression: Compression) -> bytes:
+    plain = io.BytesIO()
+    with tarfile.open(fileobj=plain, mode="w") as archive:
         for name, content in files:
             member = tarfile.TarInfo(name)
             member.mode, member.size = 0o644, len(content)
             archive.addfile(member, io.BytesIO(content))
-    return packed.getvalue()
+    if compression == "xz":
+        import lzma
+
+        return lzma.compress(plain.getvalue(), preset=2)
+    return gzip.compress(plain.getvalue(), compresslevel=6)

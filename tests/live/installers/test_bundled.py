@@ -11,10 +11,12 @@ from threading import Thread
 
 import pytest
 
-from redkeep.errors import EngineError
+from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.install import condaforge, downloads, installers
+from redkeep.install.condaforge import xz
 from redkeep.install.installation import identify_server
+from redkeep.install.unpacking import is_whole, unpack
 from redkeep.model.engine import EngineRequest, Flavor
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
@@ -133,3 +135,19 @@ async def test_unknown_version_is_refused(host: LocalHost) -> None:
     assert await installers.find(host, await facts_of(host), request) is None
     with pytest.raises(EngineError, match=r"valkey 7\.2 .* only valkey 9"):
         await installers.install(host, await facts_of(host), request, print)
+
+
+async def test_rclone_arrives_whole_with_xz_and_a_cut_archive_is_not_placed(host, tmp_path):
+    archive, target = xz.packed(Path(downloaded("rclone")).parents[1]), tmp_path / "rclone"
+    with pytest.raises(CommandFailed):
+        await unpack(host, archive.read_bytes()[:-20], str(target), "xz")
+    assert not list(tmp_path.iterdir())
+    (tmp_path / ".rclone.0a1b2c3d/bin").mkdir(parents=True)  # from a killed command
+    await unpack(host, archive, str(target), "xz")
+    assert list(tmp_path.iterdir()) == [target]
+    assert (await host.run(f"{target}/bin/rclone version")).stdout.startswith("rclone v")
+    (target / "bin/rclone").touch()  # then its hash is compared
+    assert await is_whole(host, str(target))
+    with (target / "bin/rclone").open("r+b") as file:
+        file.write(b"damage")
+    assert not await is_whole(host, str(target))

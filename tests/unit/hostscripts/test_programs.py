@@ -16,6 +16,7 @@ NOT_NEEDED = {
     "the script works without them": "dmesg getconf hostname ionice ip ldd renice strip systemd-tmpfiles userdel",
     "they run only where the host has a tunnel": "networkctl",
     "drill, bench and rescue look for them": "findmnt iperf3 sockperf unshare",
+    "a host without them gets its programs with gzip": "python3 xz",
     "every login needs it": "sh",
     "they are words of a text that looks like a command": "answered d end repeat",
 }

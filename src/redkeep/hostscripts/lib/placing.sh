@@ -23,7 +23,7 @@ is_whole() (
 place() (
     cd "$1" || exit
     umask 022
-    program_files -exec sha256sum {} + >.sha256
+    if [ -e .sha256.packed ]; then mv .sha256.packed .sha256; else program_files -exec sha256sum {} + >.sha256; fi
     program_files -printf '%s %p\n' >.sizes
     sync_disk .
     exec 8<"${2%/*}"

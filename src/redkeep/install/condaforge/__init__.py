@@ -24,7 +24,7 @@ from typing import Any
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.install.unpacking import is_whole, unpack
+from redkeep.install.unpacking import is_whole, reads_xz, unpack
 from redkeep.install.urls import shown, without_logins
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -33,6 +33,8 @@ from redkeep.model.values import Value
 #: conda-forge serves a small index for each package. A mirror can have only the whole index.
 _CHANNEL_TIMEOUT_S, _MIRROR_TIMEOUT_S = 30.0, 600.0
 _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
+#: For the smaller servers, xz would save less time than it takes.
+_PACKED_WITH_XZ = ("rclone", "python")
 #: The SHA-256 of the OpenSSL packages that released versions of Redkeep have bundled.
 _FORMER_OPENSSL = ("9c1533f1cf784f0e250919c0c9762d0b0e6bc727a79290ffb7cea1ceca1d038c",)
 
@@ -143,7 +145,12 @@ async def copy(program: Program, host: Host, base: str, note: Callable[[str], No
     path = f"{base}/{program.folder}"
     if await is_whole(host, path):
         return path
-    archive = await fetch(program, note) / "packed.tar.gz"
+    folder = await fetch(program, note)
     note(tr("copying {program} to {host}", program=program, host=host.name))
-    await unpack(host, archive, path)
+    if program.name in _PACKED_WITH_XZ and await reads_xz(host):
+        from redkeep.install.condaforge import xz
+
+        await unpack(host, await asyncio.to_thread(xz.packed, folder), path, "xz")
+    else:
+        await unpack(host, folder / "packed.tar.gz", path)
     return path
