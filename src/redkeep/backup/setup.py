@@ -24,10 +24,10 @@ from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import read_catalog
-from redkeep.backup.timer import enable_timers_command, remove_timers_command
+from redkeep.backup.timer import mend_timers_command, remove_timers_command
 from redkeep.backup.timerproof import NO_CONNECTION, advice_for, failure_warning
 from redkeep.errors import RedkeepError, RefusedError
-from redkeep.install import runtime
+from redkeep.install import rclone, runtime
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
@@ -139,9 +139,9 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
         return None
     backup_spec, names = applied_settings(deployment), server_hosts(state)
     first = as_timer(deployment, names[0])
-    runtimes = (
-        runtime.is_missing(hosts[h.name], facts[h.name]) for h in deployment.spec.hosts if h.name in facts
-    )
+    # The alerts have the same Python, and test it themselves.
+    with_python = () if deployment.spec.hosts_alert else (h.name for h in deployment.spec.hosts)
+    runtimes = (runtime.is_missing(hosts[name], facts[name]) for name in with_python if name in facts)
     reads = read_catalog(first, Owner("")), require_shared(deployment, names, backup_spec.to)
     async with in_background(*reads) as (reading, sharing):
         installed, missing = await asyncio.gather(
@@ -150,7 +150,7 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
         if not (installed.owner and installed.has_records) or installed.outdated or any(missing):
             await sharing  # so that it deletes its test files
             return None
-        timers = enable_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
+        timers = mend_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
         async with in_background(_try_store(deployment, state, reading, installed.owner, emit)) as (trying,):
             await asyncio.gather(sharing, *(hosts[name].run(timers) for name in names if deployment.systemd))
             failures = await trying
@@ -248,4 +248,12 @@ async def _prepare_restores(deployment: Session, state: State, emit: Emit) -> No
     await asyncio.gather(*(prepare(h.name) for h in deployment.spec.hosts if h.name in state.observed.facts))
 
 
-BACKUPS = Service(_missing, _outdated, set_up, _confirm)
+async def _copy_programs(deployment: Session, state: State, emit: Emit) -> None:
+    if deployment.spec.backup is None:
+        return
+    hosts, facts = deployment.fleet.hosts, state.observed.facts
+    copies = (rclone.install(hosts[n], facts[n], lambda text: emit(Note(text))) for n in server_hosts(state))
+    await asyncio.gather(_prepare_restores(deployment, state, emit), *copies, return_exceptions=True)
+
+
+BACKUPS = Service(_missing, _outdated, set_up, _confirm, copy_programs=_copy_programs)

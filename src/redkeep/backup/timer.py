@@ -71,6 +71,15 @@ def enable_timers_command(layout: Layout) -> str:
     return f"systemctl daemon-reload && systemctl enable -q --now {_timer_names(layout)}"
 
 
+def mend_timers_command(layout: Layout) -> str:
+    """Like ``enable_timers_command``, but spares systemd the reload if the timers run as their files say."""
+    names = shlex.join(file.path.rpartition("/")[2] for file in units(layout))
+    show = f"systemctl show -p ActiveState -p UnitFileState -p NeedDaemonReload {names}"
+    good = "grep -cxE 'ActiveState=active|UnitFileState=enabled|NeedDaemonReload=no'"
+    # Each timer has all three lines, and its service the last.
+    return f'[ "$({show} | {good})" = {4 * len(_TIMERS)} ] || {{ {enable_timers_command(layout)}; }}'
+
+
 def remove_timers_command(layout: Layout) -> str:
     """Returns a shell command that removes the timers, if they exist."""
     files = shlex.join(file.path for file in units(layout))

@@ -66,6 +66,10 @@ store() {
         await_room_for_rclone "$1"
         if [ -n "${STAGE-}" ]; then note_progress "$STAGE" "$STAGE_BYTES" $BASHPID; fi
         use_http_proxy "$BASE"
+        # Collecting garbage is a third of the processor time of a small request.
+        if [[ $1 = @(lsf|copyto) || ${2-} = *.json || -n ${IS_SMALL-} ]] && has_free $((LEAST_MIB + 4 * RCLONE_MIB)); then
+            export GOGC=off GOMEMLIMIT=96MiB
+        fi
         exec "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" ${STORE_LIMITS-}
     ) 2>"$TEMP/store.log"
     status=$?
@@ -117,9 +121,8 @@ sync_stored() {
 # upload PATH BYTES: stores standard input as a new file. Deletes what a failed upload leaves. See also uploaded_bytes.
 # BYTES is about its size before compression. S3 takes at most 10,000 parts, which have room for twice that.
 upload() {
-    local part_mib=$(((${2:-0} * 2 / 10000 >> 20) + 1))
-    # For a small file, collecting garbage is a fifth of rclone's processor time.
-    if [ "${2:-$((1 << 20))}" -lt $((1 << 20)) ]; then local -x GOGC=off GOMEMLIMIT=96MiB; fi
+    local part_mib=$(((${2:-0} * 2 / 10000 >> 20) + 1)) IS_SMALL=''
+    if [ "${2:-$((1 << 20))}" -lt $((1 << 20)) ]; then IS_SMALL=yes; fi
     dd bs=1M 2>"$TEMP/dd.log" | store --s3-chunk-size "$((part_mib > 5 ? part_mib : 5))M" rcat "backup:$1" && sync_stored "$1" && return
     discard "$1"
     return 1

@@ -19,7 +19,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
+from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.health import Health
 from redkeep.model.plan import Plan
 from redkeep.model.values import Value
@@ -66,6 +66,7 @@ from redkeep.usecases.apply.services import (
     Service,
     ask_for_passwords,
     confirm_all,
+    copy_programs,
     gather_secrets,
     set_up_all,
 )
@@ -194,9 +195,10 @@ async def apply(
         done: list[StepResult] = []
         if has_work := bool(plan) or deployment.rotating:
             state = await run.install(state, plan, await run.ask(state, plan))
-            done, state, checks = await run.carry_out(
-                state
-            )  # the next stage, observe again, until the plan is empty
+            # Only a new deployment can spare the link: any other ``apply`` might be ending an outage.
+            early_services = services if _is_all_new(state) else ()
+            async with in_background(copy_programs(early_services, deployment, state, emit)) as (copying,):
+                done, state, checks = await run.carry_out(state, copying)
         await run.save_members(state)
         is_ready = not has_work or all(c.ok for c in checks)
         outcomes = await set_up_all(services if is_ready else (), deployment, state, emit, confirmed)
@@ -287,7 +289,10 @@ class _Run:
             raise_for_errors([lack.finding for lack in left])
         return state
 
-    async def carry_out(self, state: State) -> tuple[list[StepResult], State, list[Check]]:
+    async def carry_out(
+        self, state: State, copying: asyncio.Task[None]
+    ) -> tuple[list[StepResult], State, list[Check]]:
+        """Runs the next stage, and observes again, until the plan is empty."""
         deployment = self.deployment
         members.save(deployment.local_state, state.identity, done=False, proxies=deployment.proxies.in_file)
         fence_lost_hosts(deployment, state, self.emit)
@@ -301,6 +306,7 @@ class _Run:
             command="apply",
             unchecked=silent_servers(state),
             store=self.store,
+            copying=copying,
         )
 
     async def record_without_steps(self, state: State, checks: list[Check]) -> None:
@@ -329,6 +335,11 @@ class _Run:
         left = (self.removed.names - (await self.removed.reachable()).keys()) | self._not_stopped
         local_state, proxies = self.deployment.local_state, self.deployment.proxies.in_file
         members.save(local_state, state.identity, done=True, unreachable=left, proxies=proxies)
+
+
+def _is_all_new(state: State) -> bool:
+    observed = state.observed
+    return not (observed.views or observed.adopted or any(f.started_folders for f in observed.facts.values()))
 
 
 async def _synced_health(deployment: Session, state: State, *, hosts: bool) -> Health:
@@ -392,9 +403,7 @@ async def _confirm_plan(
     await confirm_risks(deployment, state, approve)
     removals = sum(s.destructive for s in plan)
     detail = tr("servers to remove: {removals}; their data is kept", removals=removals) if removals else ""
-    text = tr("carry out {steps}?", steps=these_steps(len(list(plan))))
-    if report.is_new:
-        text = tr("create {name}?", name=spec.name)
+    text = tr("create {name}?", name=spec.name) if report.is_new else tr("carry out this plan?")
     approval = question(text, detail, applications=report.applications)
     await confirm(
         approve,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import replace
@@ -94,6 +95,7 @@ _HOST_STAGES = frozenset(
 )
 #: Stages that write the files with which a server starts.
 _EDITING_STAGES = ("readdress", "files", "in-turn", "restart")
+_STAGES_WITHOUT_SERVERS = ("engine", "haproxy", "open", "host", "files")
 _ROTATION_PAUSED = tr("old and new passwords and certificates both work; run the command again to continue")
 
 
@@ -107,12 +109,14 @@ async def run_plan(
     restarts: Mapping[str, str] | None = None,
     unchecked: Collection[str] = (),
     store: Store | None = None,
+    copying: asyncio.Task[None] | None = None,
 ) -> tuple[list[StepResult], State, list[Check]]:
     """Takes the lock, runs the plan for the request of ``state``, and continues any rotation of passwords or the CA.
 
     A rotation moves to its next phase only when all checks pass. ``restarts`` maps each node that the user wants
     to restart to its current run ID. This mapping is stored on the hosts until the restarts are done.
     ``unchecked`` are the servers whose use of memory was unknown when the user confirmed the plan.
+    ``copying`` fills the link to the hosts, so it must end before the first step that talks to a server.
 
     Returns the finished steps, the last observed state, and the results of the last checks.
     """
@@ -131,7 +135,7 @@ async def run_plan(
         extra_rounds, unchecked_servers = 0, set(unchecked)
         while True:
             state, plan, checks = await _converge(
-                deployment, state, approve, emit, done, command, unchecked_servers, store
+                deployment, state, approve, emit, done, command, unchecked_servers, store, copying
             )
             if plan and extra_rounds < _MAX_EXTRA_ROUNDS:
                 extra_rounds += 1
@@ -237,6 +241,7 @@ async def _converge(
     command: str,
     unchecked: set[str],
     store: Store | None,
+    copying: asyncio.Task[None] | None,
 ) -> tuple[State, Plan, list[Check]]:
     """Runs the plan stage by stage, appends finished steps to ``done``, and returns the result of ``wait_for_checks``.
 
@@ -278,6 +283,8 @@ async def _converge(
             deployment.fleet, state.desired, state.observed, approve, emit, passwords, move_state
         )
         plan = whole_plan(state.desired, state.observed)
+        if copying and not (plan and plan.stages[0].name in _STAGES_WITHOUT_SERVERS):
+            await asyncio.wait([copying])
         servers_run = not plan or plan.stages[0].name == "replicate"
         if servers_run and await wait_for_take_back(context):
             return await observe("replicate")

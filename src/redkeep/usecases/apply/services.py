@@ -56,6 +56,8 @@ class Service(Value):
     confirm: Callable[[Session, State, Emit], Awaitable[Outcome | None]]
     #: whether the other services depend on it; it must come first
     is_route: bool = False
+    #: For a new deployment: copies what ``set_up`` will need. That tries again, and reports any error.
+    copy_programs: Callable[[Session, State, Emit], Awaitable[None]] | None = None
 
 
 #: Returns an empty string if the user skips the question.
@@ -114,6 +116,12 @@ async def gather_secrets(
             elif not secret.is_doubted:
                 left.append(secret)
     return left
+
+
+async def copy_programs(services: Sequence[Service], deployment: Session, state: State, emit: Emit) -> None:
+    for service in services:
+        if service.copy_programs:
+            await service.copy_programs(deployment, state, emit)
 
 
 async def confirm_all(

@@ -191,4 +191,13 @@ async def _store(deployment: Session, name: str, record: Recipients) -> None:
     await host.run(f"{mark} && {shlex.quote(layout.alerts_script)} --planned")
 
 
-ALERTS = Service(_missing, _outdated, _set_up, _confirm)
+async def _copy_programs(deployment: Session, state: State, emit: Emit) -> None:
+    hosts, facts = deployment.fleet.hosts, state.observed.facts
+    copies = (
+        runtime.install_with(_LIBRARIES, hosts[host.name], facts[host.name], lambda text: emit(Note(text)))
+        for host in deployment.spec.hosts
+    )
+    await asyncio.gather(*copies, return_exceptions=True)
+
+
+ALERTS = Service(_missing, _outdated, _set_up, _confirm, copy_programs=_copy_programs)
