@@ -206,8 +206,10 @@ class _Copier:
             return []
         dumps, _ = await node.client.for_keys([info.key for info in infos], [("DUMP", None)])
         payloads = [(info, d) for info, d in zip(infos, dumps, strict=True) if isinstance(d, bytes)]
-        refused = [info for info, d in zip(infos, dumps, strict=True) if isinstance(d, ReplyError)]
-        self.result.gone += dumps.count(None)
+        refused = []
+        if len(payloads) < len(infos):
+            refused = [info for info, d in zip(infos, dumps, strict=True) if isinstance(d, ReplyError)]
+            self.result.gone += dumps.count(None)
         source_engine, engines = node.engine, [n.engine for n in self.target.nodes]
         if not all(engine.loads_from(source_engine) for engine in engines):
             converted = [(info, payload_for(d, source_engine, engines)) for info, d in payloads]
@@ -217,6 +219,8 @@ class _Copier:
         for payload, answer in zip(payloads, await self._send_restores(payloads), strict=True):
             if not isinstance(answer, ReplyError):
                 self.result.written += 1
+                if payload[0].small:
+                    payload[0].payload = payload[1]
             elif answer.code == "BUSYKEY":
                 existing.append(payload)
             else:
@@ -248,18 +252,20 @@ class _Copier:
 
     async def _send_restores(self, payloads: Sequence[tuple[KeyInfo, bytes]], *options: str) -> list[Any]:
         """Sends each RESTORE to the node that owns the key, and retries while hash slots move."""
+        commands = [restore_command(info, payload) + options for info, payload in payloads]
         answers: list[Any] = [None] * len(payloads)
         waiting = list(range(len(payloads)))
 
-        async def send_to(owner: Primary, indexes: list[int]) -> list[Any]:
-            return await owner.client.pipeline(
-                [restore_command(*payloads[waiting[i]], *options) for i in indexes]
-            )
+        async def send_to(owner: Primary, indexes: list[int]) -> None:
+            batch = await owner.client.pipeline([commands[i] for i in indexes])
+            for i, answer in zip(indexes, batch, strict=True):
+                answers[i] = answer
 
         async def send() -> None:
-            batch = await self.target.ask_owners([payloads[i][0].key for i in waiting], send_to)
-            for i, answer in zip(waiting, batch, strict=True):
-                answers[i] = answer
+            owners = self.target.by_node([commands[i][1] for i in waiting])
+            await asyncio.gather(
+                *(send_to(owner, [waiting[i] for i in indexes]) for owner, indexes in owners)
+            )
             waiting[:] = [
                 i for i in waiting if isinstance(answers[i], ReplyError) and answers[i].code in REDIRECTED
             ]

@@ -13,42 +13,53 @@ from redkeep.keys.digests import STREAM_TYPES, same_expiry
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import KeyInfo, expiry_command
 
-#: The maximum memory of a small value. A stream reserves 4 KB for its next entries.
-_SMALL_BYTES, _SMALL_STREAM_BYTES = 1 << 10, 6 << 10
 #: Type -> the command that reads it, if that is not DUMP. The payloads of equal sets and strings often differ.
 _COMMANDS = {"set": "SMEMBERS", "string": "GET"}
+#: The first byte of the payload of a set in a hash table, whose order is random (rdb.h: RDB_TYPE_SET).
+_UNORDERED_SET = 2
 
 
 async def equal_small_values(
     source: Primary, target: Primaries, infos: Sequence[KeyInfo | None]
 ) -> set[bytes]:
     """Returns keys whose value and expiry are equal in the target. The other keys might be equal too."""
+    small = [info for info in infos if info and info.small]
+    copied = [info for info in small if info.payload and info.payload[0] != _UNORDERED_SET]
+    equal = set(await _equal(source, target, "DUMP", copied, [info.payload for info in copied]))
     by_command: dict[str, list[KeyInfo]] = {}
-    for info in infos:
-        if info and info.memory <= (_SMALL_STREAM_BYTES if info.kind == "stream" else _SMALL_BYTES):
+    for info in small:
+        if info.key not in equal:
             by_command.setdefault(_COMMANDS.get(info.kind, "DUMP"), []).append(info)
-    groups = await asyncio.gather(*(_equal(source, target, *group) for group in by_command.items()))
-    return set().union(*groups)
+    return equal.union(
+        *await asyncio.gather(*(_equal(source, target, *group) for group in by_command.items()))
+    )
 
 
-async def _equal(source: Primary, target: Primaries, command: str, infos: list[KeyInfo]) -> list[bytes]:
-    async def read_target(owner: Primary, indexes: list[int]) -> list[tuple[Any, Any]]:
+async def _equal(
+    source: Primary, target: Primaries, command: str, infos: list[KeyInfo], ours: Sequence[Any] = ()
+) -> list[bytes]:
+    """``ours`` are the source's replies to the command, if they are known."""
+
+    async def compare_with(owner: Primary, indexes: list[int]) -> list[bytes]:
         read_expiry, offset_ms = await expiry_command(owner)
         templates = [(command, None), (read_expiry, None)]
         values, expiries, _ = await owner.client.for_keys([keys[i] for i in indexes], templates)
-        expiries = [(at + offset_ms if at >= 0 else at) if isinstance(at, int) else -2 for at in expiries]
-        return list(zip(values, expiries, strict=True))
+        if offset_ms or set(map(type, expiries)) != {int}:
+            expiries = [(at + offset_ms if at >= 0 else at) if isinstance(at, int) else -2 for at in expiries]
+        return [
+            keys[i]
+            for i, theirs, expires in zip(indexes, values, expiries, strict=True)
+            if same(ours[i], theirs)
+            and (infos[i].expires == expires or same_expiry(infos[i].expires, expires, exact=exact))
+        ]
 
+    if not infos:
+        return []
     keys, same = [info.key for info in infos], _SAME[command]
-    (ours, _), theirs = await asyncio.gather(
-        source.client.for_keys(keys, [(command, None)]), target.ask_owners(keys, read_target)
-    )
     exact = all(node.exact_expiry for node in (source, *target.nodes))
-    return [
-        info.key
-        for info, value, (other, expires) in zip(infos, ours, theirs, strict=True)
-        if same(value, other) and (info.expires == expires or same_expiry(info.expires, expires, exact=exact))
-    ]
+    ours = ours or (await source.client.for_keys(keys, [(command, None)]))[0]
+    groups = await asyncio.gather(*(compare_with(*group) for group in target.by_node(keys)))
+    return [key for group in groups for key in group]
 
 
 def _same_string(ours: Any, theirs: Any) -> bool:

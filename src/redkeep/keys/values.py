@@ -13,7 +13,7 @@ import hashlib
 import itertools
 import struct
 from collections.abc import AsyncIterator, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from redkeep.errors import ReplyError
@@ -30,6 +30,7 @@ _MODULUS = 1 << 256
 _MODULE_TYPE_LENGTH = 9
 #: A value that uses more memory than this is read and written in pieces, so that no command blocks a server.
 LARGE_VALUE_BYTES = 256 << 10
+_SMALL_VALUE_BYTES = 1 << 10
 LENGTH_COMMANDS = {
     "string": "STRLEN",
     "list": "LLEN",
@@ -52,10 +53,17 @@ class KeyInfo:
     kind: str  # the reply to TYPE
     expires: int  # in milliseconds since 1970, or -1 for never
     memory: int  # in bytes
+    #: The reply to DUMP that a copy has just written, for a small value. Comparing then needs no second read.
+    payload: bytes = field(default=b"", compare=False)
 
     @property
     def large(self) -> bool:
         return self.memory > LARGE_VALUE_BYTES
+
+    @property
+    def small(self) -> bool:
+        """A stream reserves 4 KB for its next entries."""
+        return self.memory <= _SMALL_VALUE_BYTES or (self.kind == "stream" and self.memory <= 6 << 10)
 
     @property
     def of_module(self) -> bool:
@@ -177,12 +185,13 @@ async def key_infos(node: Primary, keys: Sequence[bytes]) -> list[KeyInfo | None
                 raise error
     if set(map(type, columns[2])) != {int}:
         columns[2] = await _with_estimates(node, keys, columns[0], columns[2])
-    infos: list[KeyInfo | None] = []
-    for key, kind, expires, memory in zip(keys, *columns, strict=True):
-        exists = kind != b"none" and expires != -2
-        expires = expires + offset_ms if expires >= 0 else -1
-        infos.append(KeyInfo(key, kind.decode("ascii", "replace"), expires, memory) if exists else None)
-    return infos
+    kinds = {kind: kind.decode("ascii", "replace") for kind in set(columns[0]) - {b"none"}}
+    return [
+        KeyInfo(key, kinds[kind], expires + offset_ms if expires >= 0 else -1, memory)
+        if kind in kinds and expires != -2
+        else None
+        for key, kind, expires, memory in zip(keys, *columns, strict=True)
+    ]
 
 
 async def _with_estimates(

@@ -30,10 +30,10 @@ NO_RESTORE = ("NOPERM", "ERR unknown command")
 BAD_PAYLOAD = ("ERR DUMP payload version", "ERR Bad data format")
 
 
-def restore_command(info: KeyInfo, payload: bytes, *options: str) -> tuple[Any, ...]:
+def restore_command(info: KeyInfo, payload: bytes) -> tuple[Any, ...]:
     if info.expires < 0:
-        return (b"RESTORE", info.key, b"0", payload, *options)
-    return (b"RESTORE", info.key, info.expires, payload, b"ABSTTL", *options)
+        return (b"RESTORE", info.key, b"0", payload)
+    return (b"RESTORE", info.key, info.expires, payload, b"ABSTTL")
 
 
 def payload_for(payload: bytes, source: Engine, targets: Sequence[Engine]) -> bytes | None:

@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import field
 from functools import partial
 from importlib.util import find_spec
+from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
 from redkeep.errors import ErrorKind, ForeignListener, NodeUnreachable, ReplyError
@@ -40,6 +41,8 @@ NO_LISTENER = tr("no server listens there (connection refused)")
 NO_PASSWORD_REPLIES = ("without any password", "no password is set")
 
 _READ_BYTES = 1 << 16
+#: What the parser returns until a reply has arrived. Its default, False, equals the reply 0.
+_INCOMPLETE = object()
 _pack: Callable[[Any], bytes] = hiredis.pack_command
 
 #: Matches the header of an array that announces ten million elements or more.
@@ -77,7 +80,7 @@ class Client:
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._parser = hiredis.Reader(replyError=ReplyError)
+        self._parser = hiredis.Reader(replyError=ReplyError, notEnoughData=_INCOMPLETE)
         self._where = where
         self._login = login if login is not None and login.password else None
         self.timeout = timeout
@@ -250,17 +253,17 @@ class Client:
         while len(answers) < count:
             answers.append(await self._next_reply())
             try:
-                while len(answers) < count and (reply := self._parser.gets()) is not False:
-                    answers.append(reply)
-                    if isinstance(reply, ReplyError):
-                        self.last_error = reply
+                arrived = list(islice(iter(self._parser.gets, _INCOMPLETE), count - len(answers)))
             except hiredis.HiredisError as error:
                 raise _OtherProtocol(f"{NOT_THIS_PROTOCOL}: {error}") from error
+            if ReplyError in set(map(type, arrived)):
+                self.last_error = next(reply for reply in arrived[::-1] if isinstance(reply, ReplyError))
+            answers += arrived
         return answers
 
     async def _next_reply(self) -> Reply:
         try:
-            while (reply := self._parser.gets()) is False:
+            while (reply := self._parser.gets()) is _INCOMPLETE:
                 data = await self._reader.read(_READ_BYTES)
                 if not data:
                     raise EOFError(tr("connection closed by the server"))

@@ -22,8 +22,8 @@ def pack_command(command: Sequence[str | bytes | int | float]) -> bytes:
 
 
 class Reader:
-    def __init__(self, replyError: Callable[[str], Exception]) -> None:
-        self._error = replyError
+    def __init__(self, replyError: Callable[[str], Exception], notEnoughData: object = False) -> None:
+        self._error, self._incomplete = replyError, notEnoughData
         self._buffer = bytearray()
         #: The arrays that still lack elements, each with its length. So no byte of a long reply is read twice.
         self._open: list[tuple[list[Any], int]] = []
@@ -32,7 +32,7 @@ class Reader:
         self._buffer += data
 
     def gets(self) -> Any:
-        """Returns the next reply, or ``False`` if it has not fully arrived."""
+        """Returns the next reply, or ``notEnoughData`` if it has not fully arrived."""
         while (value := self._element()) is not False:
             while self._open:
                 elements, length = self._open[-1]
@@ -42,7 +42,7 @@ class Reader:
                 value = self._open.pop()[0]
             else:
                 return value
-        return False
+        return self._incomplete
 
     def _element(self) -> Any:
         """Opens the arrays that come next, and returns the first value that needs no more bytes, or ``False``."""

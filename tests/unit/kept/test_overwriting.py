@@ -11,6 +11,7 @@ from tests.unit.hostscripts.gateworld import table
 from redkeep.errors import ReplyError
 from redkeep.kept import lostkeys, undo
 from redkeep.keys import copying
+from redkeep.keys.values import KeyInfo
 from redkeep.model.events import ignore
 
 
@@ -60,7 +61,7 @@ class Target:
 
 
 def key_info(key, kind="string", large=False):
-    return Stub(key=key, kind=kind, large=large, expires=-1)
+    return KeyInfo(key, kind, expires=-1, memory=1 << 30 if large else 100)
 
 
 def compare(monkeypatch, module):
