@@ -71,6 +71,7 @@ class LogEvent(NamedTuple):
             "time": self.time.astimezone(UTC).isoformat(timespec="milliseconds"),
             "subject": self.subject,
             "text": self.text,
+            **({"failover": True} if self.kind in ("failover", "switched", "elected") else {}),
         }
 
 

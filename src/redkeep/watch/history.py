@@ -248,7 +248,11 @@ def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[
         raise RedkeepError(
             tr("redkeep watch has not run here yet"),
             where=str(path),
-            next=tr("start it: {watch}", watch=Run("watch", "--install")),
+            next=tr(
+                "for what has happened so far: {log}. To record outages from now on: {watch}",
+                log=Run("log"),
+                watch=Run("watch", "--install"),
+            ),
         )
     with _reading(file, name) as database:
         rows = database.execute(  # an incident that began earlier may reach into the period

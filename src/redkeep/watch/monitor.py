@@ -61,6 +61,9 @@ _LOG_TIMEOUT_S = 60.0
 #: How often the watch predicts when memory and disks will be full.
 _FORECAST_INTERVAL_S = 600
 _DAY_S = 86400
+#: How far back the page shows failovers from before the start of the watch.
+_UNWATCHED_S = 7 * _DAY_S
+_SAME_FAILOVER_S = 10
 
 
 class Watch:
@@ -338,6 +341,8 @@ class Watch:
         except RedkeepError:  # there is no history yet, or _record_alive will report the error
             incidents, watched = [], []
         self._announcer.resume(incidents)
+        if self.page and self._managed:
+            self._start_task(self._show_unwatched(self.page, watched))
         for outbox in self._announcer.outboxes.values():
             self._start_task(outbox.run())
         stopped_at = max((ended for _, ended in watched), default=0.0)
@@ -468,19 +473,34 @@ class Watch:
         if not self._managed:
             return
         began, ended = incident.began - 1, (incident.ended or clock.now()) + 1
-        hours = (clock.now() + _LOG_TIMEOUT_S - began) / 3600
+        if events := await self._logged_since(began):
+            incident.log = [(at, e["subject"], e["text"]) for at, e in events if began <= at <= ended]
+            self._history.save(incident)
+
+    async def _show_unwatched(self, page: StatusPage, watched: list[tuple[float, float]]) -> None:
+        started = clock.now()
+        reports = [
+            each for each in await self._logged_since(started - _UNWATCHED_S) if each[1].get("failover")
+        ]
+        last_at, last_text = 0.0, ""
+        for at, event in reports:
+            # Several nodes report one failover, and a Sentinel that was off does so later.
+            is_new = at - last_at > _SAME_FAILOVER_S and event["text"] != last_text
+            if is_new and at < started and not any(first <= at <= last for first, last in watched):
+                page.unwatched_failovers.append((at, event["subject"], event["text"]))
+            last_at, last_text = at, event["text"]
+
+    async def _logged_since(self, since: float) -> list[tuple[float, dict[str, Any]]]:
+        """Returns the events of ``redkeep log``, each after its time."""
+        hours = (clock.now() + _LOG_TIMEOUT_S - since) / 3600
         try:
             async with asyncio.timeout(_LOG_TIMEOUT_S):
                 log = await run_redkeep("log", *self.deployment.arguments, f"--hours={hours}", "--last=0")
         except (RedkeepError, TimeoutError) as error:
             reason = error.what if isinstance(error, RedkeepError) else "no answer in time"
-            self._print(tr("the logs of the incident were not read: {reason}", reason=reason))
-            return
-        events = [
-            (datetime.fromisoformat(e["time"]).timestamp(), e["subject"], e["text"]) for e in log["events"]
-        ]
-        incident.log = [event for event in events if began <= event[0] <= ended]
-        self._history.save(incident)
+            self._print(tr("the servers' logs were not read: {reason}", reason=reason))
+            return []
+        return [(datetime.fromisoformat(event["time"]).timestamp(), event) for event in log["events"]]
 
 
 async def wait_for_probes(probes: dict[int, Probe]) -> None:

@@ -16,6 +16,7 @@ from typing import Any
 
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.state.localstate import LocalState
 from redkeep.watch import history, overview
 from redkeep.watch.aftermath import kept_lines
@@ -63,6 +64,8 @@ class StatusPage:
     health: HealthReport | None = None
     #: "top" and "keys" -> the summary of that command; ``usage.py`` sets them
     usage: dict[str, Any] = field(default_factory=lambda: {"top": None, "keys": None})
+    #: the time, subject and text of each recent failover that only the servers' logs have, because no watch ran
+    unwatched_failovers: list[tuple[float, str, str]] = field(default_factory=list)
     #: when a browser last asked for the state, as monotonic time
     requested: float = float("-inf")
     #: recipient -> whether its last message was delivered
@@ -265,6 +268,19 @@ class StatusPage:
             "steps": self._translated(lambda texts: texts.timeline(incident)[:_MAX_EVENTS]),
         }
 
+    def _unwatched_json(self, began: float, subject: str, text: str) -> dict[str, Any]:
+        prefix = "" if subject == "deployment" else f"{subject}: "
+        return {
+            "began": began,
+            "without_writes": None,
+            "last_outage": None,
+            "text": self._translated(lambda texts: prefix + texts.quoted(text)),
+            "outcome": self._translated(
+                lambda texts: texts.tr("No watch was running. The details: {log}", log=Run("log"))
+            ),
+            "steps": self._translated(lambda _: []),
+        }
+
     def _last_outage(self, incident: Incident) -> dict[str, Any] | None:
         if not incident.outages:
             return None
@@ -279,11 +295,16 @@ class StatusPage:
     def current_state(self) -> dict[str, Any]:
         self.requested = time.monotonic()
         incidents, error = self._read_incidents(now() - history.RETENTION_S)
+        entries = [self._incident_json(incident) for incident in incidents[-_MAX_INCIDENTS:]]
+        entries += [
+            self._unwatched_json(*failover) for failover in self.unwatched_failovers[-_MAX_INCIDENTS:]
+        ]
+        entries.sort(key=lambda entry: entry["began"])
         return (
             self.state
             | {
                 "age": now() - self.state.get("looked", 0),  # the browser's clock might be wrong
-                "incidents": [self._incident_json(incident) for incident in incidents[::-1][:_MAX_INCIDENTS]],
+                "incidents": entries[::-1][:_MAX_INCIDENTS],
                 "incidents_error": error,
                 "usage": self.usage,
                 "findings": self.findings,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -348,3 +349,15 @@ def test_history_uses_the_logs_for_times_when_no_watch_ran(site: WatchedSite) ->
         )
     finally:
         site.start_watch("Writes work.")
+
+
+def test_page_shows_a_failover_from_when_no_watch_ran(site: WatchedSite) -> None:
+    site.stop_watch()
+    try:
+        site.run("drill", "primary-hang", "--hold", "8", "--yes").ok()
+    finally:
+        site.start_watch("Writes work.")
+    until(lambda: "No watch" in str(site.get_json()["incidents"][:1]), seconds=20, what="it on the page")
+    entry = site.get_json()["incidents"][0]
+    assert re.search(f"failover .*to \\S+:{site.primary_port()}", entry["text"]["en"])
+    assert re.search("故障转移|切换", entry["text"]["zh"])

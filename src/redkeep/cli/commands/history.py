@@ -31,7 +31,7 @@ def history(
     Example: redkeep history --days 7
 
     The outages come from what 'redkeep watch' has recorded on this computer for the same deployment file or URL. For
-    times when that command was not running, you see events from the logs of the servers and hosts.
+    gaps in that record, you see events from the logs of the servers and hosts. Without a watch, use 'redkeep log'.
     """
     spec = load_target_or_file(target, file)
     from redkeep.watch.history import read
