@@ -251,6 +251,16 @@ def test_sentinel_without_a_known_id_is_not_reported_as_unroutable() -> None:
         assert ("announce-unroutable" in severity_by_rule(checkup(*nodes))) is is_reported
 
 
+@pytest.mark.parametrize(("uptime", "is_reported"), [("3", False), ("60", True)])
+def test_a_sentinel_may_still_have_the_run_id_from_before_a_restart(uptime, is_reported):
+    server = node(6379)
+    server = replace(server, view=replace(server.view, info={**server.info, "uptime_in_seconds": uptime}))
+    entry = SentinelEntry("shop", server.address, frozenset(), 2, 0, (), (), {"runid": "d" * 40}, (), ())
+    view = NodeView("sentinel", server.view.engine, "run-sentinel", {}, {}, monitored=(entry,))
+    sentinel = Node("s", Address("10.0.0.1", 26379), "10.0.0.1", view)
+    assert ("announce-unroutable" in severity_by_rule(checkup(server, sentinel))) is is_reported
+
+
 def cluster_nodes_line(node_id: str, address: Address, *flags: str) -> ClusterNode:
     return ClusterNode(node_id, address, address.port + 10_000, frozenset(flags), "", 1, True, ())
 

@@ -211,6 +211,7 @@ def _problem_at_address(
     if (
         not expected
         or id_unknown
+        or _has_just_restarted(checkup, node, announced)
         or expected & {run_id, sentinel_id, node.cluster.my_id if node.cluster else ""}
     ):
         return ""
@@ -220,6 +221,13 @@ def _problem_at_address(
         role=tr(node.live_view.role),
         expected=listed(expected),
     )
+
+
+def _has_just_restarted(checkup: Checkup, node: Node, announced: list[AdvertisedAddress]) -> bool:
+    """A server gets a new run ID at each start, and a Sentinel asks for it only every ten seconds."""
+    is_young = 0 <= number(node.info.get("uptime_in_seconds"), -1) <= 15
+    has_run_id = node.role != "sentinel" and not node.cluster
+    return is_young and has_run_id and not _expected_nodes(checkup, announced)
 
 
 @rule("announce-differs", "warning", needs=("cluster",))
