@@ -249,6 +249,11 @@ class Engine(Value):
         return f"{self.flavor} {self.version}"
 
 
+def newest_tested(flavor: Flavor) -> Engine:
+    """Returns the first release of the newest series that the tests run."""
+    return Engine(flavor, Version(*_NEWEST_TESTED[flavor]))
+
+
 def oldest_that_reads(flavor: Flavor, rdb_version: int) -> Version | None:
     """Returns the first version of a flavor that reads this RDB version, or ``None`` if no known version does."""
     known = [since for since, number in _RDB_VERSIONS[flavor] if number >= rdb_version]

@@ -13,7 +13,7 @@ from redkeep.model.endoflife import (
     engine_end_of_life,
     is_distro_package,
 )
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine import Engine, Version, newest_tested
 from redkeep.model.finding import by_key
 from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
@@ -87,6 +87,13 @@ class Verdict(Value):
                 "to build a fixed release, write engine: {{flavor: {flavor}, version: {fixed}}}",
                 flavor=self.engine.flavor,
                 fixed=self.fixed_release,
+            )
+        newer = judge(newest_tested(self.engine.flavor), tls=True, cluster=True).fixed_release
+        if newer and newer > self.engine.version:
+            return tr(
+                "choose a newer series, such as engine: {{flavor: {flavor}, version: {newer}}}",
+                flavor=self.engine.flavor,
+                newer=newer,
             )
         return tr("write a newer `version` under the key `engine`")
 

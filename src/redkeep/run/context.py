@@ -32,6 +32,8 @@ class Context:
     #: the user's answers to the questions of this stage's steps, which hold ``asking`` while they ask
     answers: dict[str, bool] = field(default_factory=dict)
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
+    #: what a step of this stage has warned of, which those of other hosts do not repeat
+    warned: set[str] = field(default_factory=set)
 
     @property
     def spec(self) -> Spec:

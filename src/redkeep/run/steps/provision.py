@@ -12,7 +12,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Installed
-from redkeep.model.events import Approval
+from redkeep.model.events import Approval, risk_question
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts
 from redkeep.planning.desired import DesiredHost, DesiredNode
@@ -59,14 +59,18 @@ async def _judge_package(context: Context, host: str, installed: Installed) -> N
         risk.next += "; " + tr("to accept this risk, write {line}", line=line)
         async with context.asking:  # all hosts install at the same time
             if risk.what not in context.answers:
-                approval = Approval("risk", tr("continue anyway?"), str(risk), risk.next)
-                context.answers[risk.what] = await context.approve(approval)
+                context.answers[risk.what] = await context.approve(risk_question(risk, risk.next))
         if not context.answers[risk.what]:
             raise risk
-    elif verdict.problems:
-        context.note(
-            tr("warning  {name}: {line}", name=host, line=f"{verdict.engine.name}: {verdict.problems}")
+    elif verdict.problems and verdict.problems not in context.warned:
+        context.warned.add(verdict.problems)
+        warning = tr(
+            "warning  {engine}: {problems}. Afterwards, {check} names the fix",
+            engine=verdict.engine.name,
+            problems=verdict.problems,
+            check=Run("check"),
         )
+        context.note(warning)
 
 
 async def prepare_host(context: Context, step: Step) -> None:

@@ -62,7 +62,8 @@ def _packages(deployment: Session, state: State, request: Request, fixes: tuple[
             else held[0].available.rpartition(":")[2].partition("-")[0]
         )
         return Choice(request, obstacle=_pinned(deployment, held[0], version=version))
-    if not fixes and (verdict := next((v for v in _verdicts(state) if v.fixed_release), None)):
+    flawed = (v for v in _verdicts(state) if v.fixed_release or not all(flaw.minor for flaw in v.flaws))
+    if not fixes and (verdict := next(flawed, None)):
         note = tr(
             "no package has the fixes: {problems}. Instead, {advice}",
             problems=verdict.problems,
