@@ -65,6 +65,8 @@ class RedkeepError(Exception):
 
     kind: ErrorKind = "failed"
     exit_status = 1
+    #: whether a question has just shown this error, and the user has answered no
+    is_declined = False
 
     def __init__(self, what: str, *, where: str = "", next: str = "", kind: ErrorKind | None = None) -> None:
         super().__init__(what)

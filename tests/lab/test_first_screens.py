@@ -1,5 +1,6 @@
 """What an owner sees first, and what a job in CI decides by."""
 
+import itertools
 import re
 import shutil
 
@@ -11,6 +12,7 @@ from tests.pairing import paired
 from tests.terminal import at_terminal
 
 from .site import NAME, Site
+from .test_backup_lab import CREDENTIALS
 
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 
@@ -24,7 +26,7 @@ def test_the_first_plan_fits_a_screen(three, tmp_path, mode, language):
         f"mode: {mode}\nclients: private\nmaxmemory: auto\nbackup: {{to: 'https://s3.example/b', every: 1h}}\n"
     )
     shown = site.run("plan", env={"REDKEEP_LANG": language}).ok().stdout
-    screen = "\n\n".join(part for part in shown.split("\n\n") if "tccli" not in part).splitlines()
+    screen = shown.splitlines()
     assert len(screen) <= 24, shown
     assert max(map(width, screen)) <= 80, shown
     assert "CVE-" not in shown
@@ -32,6 +34,25 @@ def test_the_first_plan_fits_a_screen(three, tmp_path, mode, language):
         assert re.search(r"Memory: +[\d.]+ [MG]iB for each server", shown)
         assert re.search(r"Survives: +the loss of any host", shown)
         assert "Warnings" not in shown
+
+
+def test_the_plan_of_the_readme_fits_beside_tenants(fresh_lab, root, tmp_path):
+    lab = fresh_lab(HOSTS, tenants=HOSTS[:1])
+    run = Site.at(lab, tmp_path).run
+    example = re.search(r"(?s)```yaml\n(.*?)```", (root / "README.md").read_text("utf-8"))[1]
+    private = example.replace("203.0.113.", "198.51.100.")
+    public = re.sub(r"ssh: root@(\S+)}", r"ssh: root@\1, public: \1}", private).replace(
+        "tls: true", "clients: public"
+    )
+    secrets = {**CREDENTIALS, "SHOP_ALERTS": "json://198.51.100.200/alerts"}
+    for text, language in itertools.product([private, public], ["zh", "en"]):
+        run.write(text)
+        shown = run("plan", env={**secrets, "REDKEEP_LANG": language}).ok().stdout
+        assert len(shown.splitlines()) <= 24, shown
+        assert max(map(width, shown.splitlines())) <= 80, shown
+    for words in ("mariadbd", "clients: private avoids it", "keep the store in", "redkeep check says"):
+        assert words in " ".join(shown.split())
+    assert "HAProxy listens" in run("plan", "--all", env=secrets).ok().stdout
 
 
 @pytest.fixture(scope="module")

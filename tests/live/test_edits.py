@@ -25,6 +25,7 @@ from tests.live.servers import Binary, available, downloaded, running, until
 from tests.live.site import Site
 from tests.live.traffic import Traffic
 from tests.releases.released import Released, start
+from tests.terminal import at_terminal
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 each_engine = pytest.mark.parametrize("binary", available(), ids=str)
@@ -420,6 +421,11 @@ def test_a_file_that_is_older_than_a_colleagues_is_refused(tmp_path):
         assert site.run("plan").status == 1
         edit(site, "settings: {hz: 20}\naccept_risk: true\n").error(4, "maxmemory: 1GiB -> (not set)")
         edit(site, "settings: {maxclients: 3}\n").error(4, "maxmemory: 1GiB -> (not set)")
+        site.write("settings: {hz: 20}\n")
+        with at_terminal(site.run, "apply") as screen:
+            screen.answer("continue anyway", "no")
+            assert screen.finish() == 4
+        assert screen.text.partition("continue anyway")[2].endswith(" no stopped: not confirmed")
         edit(site, "settings: {hz: 20}\nmaxmemory: 1GiB\n").ok()
         edit(site, "").ok()  # this computer has seen the change, so it can take it back
         shutil.rmtree(colleague.folder / ".redkeep")

@@ -88,7 +88,14 @@ def test_url_client_and_status_name_the_endpoint(site: Proxied) -> None:
     endpoint = site.run("url", "--reveal", "--json").ok().json["endpoint"]
     assert endpoint["hosts"] == ["local"]
     assert redis.Redis.from_url(endpoint["url"]).info("server")["tcp_port"] == site.primary()
-    settings = site.run("client", "redis-py").ok().stdout
+    printed = site.run("client", "redis-py").ok()
+    settings, summary = printed.stdout, printed.stderr.splitlines()
+    assert summary[0].split() == ["Address:", f"127.0.0.1:{site.proxy}"]
+    assert len(summary) < 10
+    program = {}
+    exec(site.run("client", "redis-py", "--reveal").ok().stdout, program)
+    exec(next(line for line in summary if "connect()" in line).strip(), program)
+    assert program["redis"].ping()
     assert str(site.proxy) in settings
     assert str(site.sentinels[0]) not in settings
     assert str(site.sentinels[0]) in site.run("client", "redis-py", "--direct").ok().stdout

@@ -33,7 +33,7 @@ def test_name_of_the_deployment_file(tmp_path):
     status, text = init()
     assert status == 0
     assert text.startswith(r"wrote \xb6\xa9\xb5\xa5.yaml;")
-    pasted = subprocess.check_output(["bash", "-c", "printf %s " + text.partition("redkeep plan -f ")[2]])
+    pasted = subprocess.check_output(["bash", "-c", "printf %s " + text.partition("redkeep apply -f ")[2]])
     assert pasted == ORDER + b".yaml"
     status, text = init("--json")
     assert status == 4

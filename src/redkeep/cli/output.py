@@ -110,7 +110,8 @@ def show_error(error: RedkeepError, *, as_json: bool) -> None:
     if as_json:
         out_json({"error": error.as_json()})
         return
-    for label, text in (("", error.what), (tr("where: "), error.where), (tr("next:  "), error.next)):
+    parts = [("", error.what), (tr("where: "), error.where), (tr("next:  "), error.next)]
+    for label, text in [("", tr("stopped: not confirmed"))] if error.is_declined else parts:
         if not text:
             continue
         label = (

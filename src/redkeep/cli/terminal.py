@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from redkeep.cli.output import bullets, clean, err, wrapped, wrapped_lines
+from redkeep.cli.output import bullets, clean, err, show_error, wrapped, wrapped_lines
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.messages.language import ENGLISH, language
@@ -35,7 +35,7 @@ def event_line(event: Event, *, verbose: bool) -> str | None:
     """Returns the line to print for an event, or ``None``. Successful steps are printed only with ``verbose``."""
     if isinstance(event, StepDone):
         step = event.step
-        if not verbose and event.status == "done":
+        if event.is_cancelled or (not verbose and event.status == "done"):
             return None
         columns = (tr(event.status), step.host, step.action, step.node, f"{event.seconds:.2f} s")
         return joined("  ", filter(None, columns))
@@ -217,7 +217,9 @@ class Confirmations:
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
             raise _no_terminal_error(approval, yes_is_enough=yes_is_enough)
         async with self._view.question():
-            if approval.detail:
+            if risk := approval.risk:
+                show_error(RefusedError(risk.what, where=risk.where, next=approval.file_hint), as_json=False)
+            elif approval.detail:
                 err(wrapped_lines(approval.detail))
             if approval.applications:
                 err(tr("Applications must be changed:\n") + bullets(approval.applications))
@@ -230,6 +232,8 @@ class Confirmations:
                 except asyncio.CancelledError:  # Ctrl-C leaves the cursor after the question
                     err("")
                     raise
+            if risk:
+                risk.is_declined = not answer
             return answer
 
 

@@ -45,6 +45,7 @@ class Library:
     channels: tuple[str, ...] = ()
     subscribes_to: tuple[str, ...] = ()
     needed_by: str = ""
+    use: tuple[str, ...] = ()
 
     @property
     def password_expression(self) -> str:

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from typing import Literal
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr, trn
+from redkeep.messages import tr
 from redkeep.model.plan import Step
 from redkeep.model.values import Value
 
@@ -37,6 +37,8 @@ class StepDone(Value):
     step: Step
     seconds: float
     status: StepStatus = "done"
+    #: whether it has failed only because the command was interrupted
+    is_cancelled: bool = False
 
 
 class Note(Value):
@@ -78,6 +80,8 @@ class Approval(Value):
     file_hint: str = ""
     #: the changes that applications must adapt to
     applications: tuple[str, ...] = ()
+    #: the error that ends the command if the answer is no
+    risk: RefusedError | None = None
 
 
 Approve = Callable[[Approval], Awaitable[bool]]
@@ -92,8 +96,8 @@ def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -
     return Approval(kind, text, detail, applications=tuple(applications))
 
 
-def these_steps(count: int) -> str:
-    return trn("this step", "these {count} steps", count)
+def risk_question(risk: RefusedError, hint: str, kind: ApprovalKind = "risk") -> Approval:
+    return Approval(kind, tr("continue anyway?"), str(risk), hint, risk=risk)
 
 
 async def confirm(approve: Approve, approval: Approval, *, next: str, where: str = "") -> None:

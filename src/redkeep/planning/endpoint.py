@@ -349,6 +349,17 @@ def proxy_changes(desired: Desired, observed: Observed) -> Iterator[str]:
 
 def proxy_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     """Yields what new proxies cost, and which hosts the plan leaves out."""
+    yield from proxy_details(desired, observed)
+    if not all(proxy.layout.user or view.port for proxy, view in reachable_proxies(desired, observed)):
+        yield tr(
+            "endpoint: without root and systemd, only {apply} starts the proxy after a crash or a reboot",
+            apply=Run("apply"),
+        )
+    yield from unreachable_proxy_notes(desired, observed, removed_only=False)
+
+
+def proxy_details(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields the notes that hold for every new proxy."""
     spec = desired.spec
     new = [proxy for proxy, view in reachable_proxies(desired, observed) if not view.port]
     if new and spec.endpoint:
@@ -371,11 +382,6 @@ def proxy_notes(desired: Desired, observed: Observed) -> Iterator[str]:
                 "endpoint: a proxy follows {switchover} and redkeep promote, but starts no failover",
                 switchover=Run("switchover"),
             )
-        if not all(proxy.layout.user for proxy in new):
-            yield tr(
-                "endpoint: without root and systemd, only {apply} starts the proxy after a crash or a reboot",
-                apply=Run("apply"),
-            )
     opened = {
         proxy.host: view.facts.containers.gateway
         for proxy, view in reachable_proxies(desired, observed)
@@ -389,7 +395,6 @@ def proxy_notes(desired: Desired, observed: Observed) -> Iterator[str]:
             gateway=listed(sorted(set(opened.values()))),
             client=Run("client", "compose").conditional,
         )
-    yield from unreachable_proxy_notes(desired, observed, removed_only=False)
 
 
 def unreachable_proxy_notes(desired: Desired, observed: Observed, *, removed_only: bool) -> Iterator[str]:

@@ -131,13 +131,9 @@ def reserve_note(spec: Spec, placement: Placement, observed: Observed) -> str:
             "{fact}. That is too little for a server with these keys: give that host more memory, or move a program away",
             fact=lower.fact,
         )
-    servers = Counter(node.host for node in placement.servers if node.host in observed.facts)
-    if spec.maxmemory != "auto" or not servers:
+    if not (tightest := _tightest_new_host(spec, placement, observed)):
         return ""
-    host = min(servers, key=lambda name: auto_limit_of(observed.facts[name], servers[name]))
-    facts = observed.facts[host]
-    if facts.memory_reserve.isdecimal() or not reserve_of(facts):
-        return ""
+    host, facts, servers = tightest
     note = tr(
         "maxmemory: auto on {host}: of {memory}, other programs keep {reserve} ({names}, and a margin), and the system "
         "and backups {system}. The rest holds {servers} x {limit}, twice during a save",
@@ -146,11 +142,36 @@ def reserve_note(spec: Spec, placement: Placement, observed: Observed) -> str:
         reserve=format_size(reserve_of(facts)),
         names=facts.programs.names,
         system=format_size(host_needs(0).memory),
-        servers=servers[host],
-        limit=format_size(auto_limit_of(facts, servers[host])),
+        servers=servers,
+        limit=format_size(auto_limit_of(facts, servers)),
     )
     others = listed(other.name for other in facts.neighbours)
     return tr("{note}, beside the servers of {names}", note=note, names=others) if facts.neighbours else note
+
+
+def left_to_others(spec: Spec, placement: Placement, observed: Observed) -> str:
+    """The short form of ``reserve_note``."""
+    if not (tightest := _tightest_new_host(spec, placement, observed)):
+        return ""
+    host, facts, _ = tightest
+    return tr(
+        "other programs on {host} keep {reserve} ({names})",
+        host=host,
+        reserve=format_size(reserve_of(facts)),
+        names=facts.programs.names,
+    )
+
+
+def _tightest_new_host(
+    spec: Spec, placement: Placement, observed: Observed
+) -> tuple[str, HostFacts, int] | None:
+    """Returns the host that decides ``auto``, and the number of its servers, if it gets its first reserve now."""
+    servers = Counter(node.host for node in placement.servers if node.host in observed.facts)
+    if spec.maxmemory != "auto" or not servers:
+        return None
+    host = min(servers, key=lambda name: auto_limit_of(observed.facts[name], servers[name]))
+    facts = observed.facts[host]
+    return None if facts.memory_reserve.isdecimal() or not reserve_of(facts) else (host, facts, servers[host])
 
 
 def neighbour_note(spec: Spec, placement: Placement, observed: Observed) -> str:

@@ -16,8 +16,8 @@ _INTERNAL = re.compile(r"-internal\.aliyuncs\.com|cos-internal\.|\.tencentcos\.c
 _EMPTY_BYTES = 4 << 20
 
 
-def verification_note(spec: Spec, observed: Observed, memory_limit: int) -> str:
-    """A compressed snapshot is smaller than its keys in memory, so the figure is an upper limit."""
+def verification_downloads(spec: Spec, observed: Observed, memory_limit: int) -> str:
+    """Empty if they are free. A compressed snapshot is smaller than its keys, so the figure is an upper limit."""
     backup = spec.backup
     if not (backup and backup.every) or backup.to.startswith("/") or _INTERNAL.search(backup.to):
         return ""
@@ -26,14 +26,15 @@ def verification_note(spec: Spec, observed: Observed, memory_limit: int) -> str:
         max(0, view.memory - _EMPTY_BYTES) for view in observed.views.values() if view.role == "primary"
     )
     if used:
-        amount = tr("up to {size} a month with today's keys", size=human(count * used))
-    elif memory_limit:
-        amount = tr(
-            "up to {size} a month once memory is full", size=human(count * memory_limit * spec.shards)
-        )
-    else:
-        amount = tr("up to {count} GB a month for each GB of keys", count=count)
-    return tr(
-        "backup: verification downloads each snapshot: {amount}. From another cloud or region, that is billed",
-        amount=amount,
+        return tr("up to {size} a month with today's keys", size=human(count * used))
+    if memory_limit:
+        return tr("up to {size} a month", size=human(count * memory_limit * spec.shards))
+    return tr("up to {count} GB a month for each GB of keys", count=count)
+
+
+def verification_note(downloads: str) -> str:
+    return downloads and tr(
+        "backup: verification downloads each snapshot: {amount}. From another cloud or region, that is billed: "
+        "choose a store in the hosts' region, or a longer backup.every",
+        amount=downloads,
     )

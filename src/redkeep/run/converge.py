@@ -83,7 +83,7 @@ async def converge(
     def record(step: Step, status: StepStatus, seconds: float, error: BaseException | None) -> None:
         done.append(StepResult(step, status, seconds))
         journal.ended(step, status, seconds, error)
-        emit(StepDone(step, seconds, status))
+        emit(StepDone(step, seconds, status, isinstance(error, asyncio.CancelledError)))
 
     current, previous_ids, runs = first, frozenset[str](), Counter[str]()
     moves: set[str] = set()

@@ -6,9 +6,10 @@ import time
 
 from redkeep.messages import tr, tr_in
 from redkeep.model.events import Emit, Progress
+from redkeep.model.sizes import human
 
 _INTERVAL = 0.5  # seconds
-_MIB = 1 << 20
+_KIB, _MIB = 1 << 10, 1 << 20
 
 
 class ProgressMeter:
@@ -28,7 +29,7 @@ class ProgressMeter:
         self._reported = now
         rate = self.done / (now - self._began)
         seconds_left = max(0, self._total - self.done) / rate if rate else 0
-        speed = tr("{rate:,.0f} per second", rate=rate) if self._in_keys else f"{rate / _MIB:.1f} MiB/s"
+        speed = tr("{rate:,.0f} per second", rate=rate) if self._in_keys else f"{human(int(rate))}/s"
         self._report(tr("  {speed}  {seconds_left:.0f} s left", speed=speed, seconds_left=seconds_left))
         return True
 
@@ -37,8 +38,12 @@ class ProgressMeter:
         self._report("")
 
     def _report(self, suffix: str) -> None:
-        done, total = self.done, max(self.done, self._total)
+        """A report with ``suffix`` stays below its total, because the terminal takes the total for the end."""
+        done, total = self.done, max(self.done + bool(suffix), self._total)
         if self._in_keys:
             self._emit(Progress(self._label, done, total, tr_in("unit", "keys") + suffix))
-        else:
-            self._emit(Progress(self._label, round(done / _MIB, 1), round(total / _MIB, 1), "MiB" + suffix))
+            return
+        size, unit = (_MIB, "MiB") if total >= _MIB else (_KIB, "KiB") if total >= _KIB else (1, "B")
+        shown = round(total / size, 1)
+        reached = min(done / size, shown - 0.1) if suffix else shown
+        self._emit(Progress(self._label, round(reached, 1), shown, unit + suffix))

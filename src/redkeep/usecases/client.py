@@ -35,6 +35,7 @@ class ClientSettings(Value):
     library: Library
     mode: str
     files: tuple[SettingsFile, ...]
+    details: ConnectionDetails
     #: what the application must do to stay within the patterns of its account
     notes: tuple[str, ...] = ()
 
@@ -129,7 +130,7 @@ async def client(
         details = replace(details, mode="standalone", servers=(proxy,), sentinels=(), ca="", is_endpoint=True)
     notes = account_notes(account, spec.accounts[account], library) if account in spec.accounts else ()
     if library != COMPOSE:
-        return ClientSettings(library, urls.mode, settings(library, details), tuple(notes))
+        return ClientSettings(library, urls.mode, settings(library, details), details, tuple(notes))
     if any(is_loopback(address.host) for address in details.servers):
         raise RefusedError(
             tr("the servers listen only at 127.0.0.1, which a container cannot reach"),
@@ -138,7 +139,7 @@ async def client(
         )
     lines = compose_file(details, urls.password)
     notes = (*_compose_notes(spec, details), encoding_note(lines), *notes)
-    return ClientSettings(library, urls.mode, (lines,), tuple(filter(None, notes)))
+    return ClientSettings(library, urls.mode, (lines,), details, tuple(filter(None, notes)))
 
 
 def _compose_notes(spec: Spec, details: ConnectionDetails) -> Iterator[str]:

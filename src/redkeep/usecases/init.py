@@ -130,6 +130,7 @@ def render(answers: Answers) -> str:
         clients=scalar(answers.clients),
         hosts="\n".join([host_lines(hosts), *map(translated, _backup_and_alert_lines(answers))]),
     )
+    text += "".join(f"{translated(line)}\n" for line in _examples_for_hosts(answers))
     try:
         load(text, "redkeep.yaml")
     except SpecError as error:  # drop line numbers: the file does not exist yet
@@ -140,6 +141,20 @@ def render(answers: Answers) -> str:
         where = f"redkeep init: {key}" if key else "redkeep init"
         raise UsageError(error.what, where=where, next=hint) from None
     return text
+
+
+def _examples_for_hosts(answers: Answers) -> list[str]:
+    if answers.hosts[0]["ssh"] == "local":
+        return []
+    lines = []
+    if answers.recipient:  # a window needs alerts
+        lines += [tr("# updates:                  # the hosts install fixes, one at a time")]
+        lines += ['#   window: "Sun 03:00-05:00 +08:00"']
+    if answers.mode != "cluster" and all("name" in host for host in answers.hosts):
+        lines += [tr("# endpoint:                 # one address for the containers of these hosts")]
+        lines += ["#   port: 6400", "#   containers: true", "#   hosts:"]
+        lines += [f"#     - {scalar(host['name'])}" for host in answers.hosts]
+    return lines
 
 
 def _backup_and_alert_lines(answers: Answers) -> list[str]:

@@ -16,7 +16,7 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
+from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.edits.heldback import until_restart
@@ -113,10 +113,7 @@ async def restart(
         report = plan_report(deployment, state)
         if report.plan or not forced:
             show(await with_script_notes(deployment, state, replace(report, notes=())))
-            count = len(list(report.plan))
-            approval = question(
-                tr("carry out {steps}?", steps=these_steps(count)), applications=report.applications
-            )
+            approval = question(tr("carry out this plan?"), applications=report.applications)
             await confirm(approve, approval, next=tr("run the command again"))
         names = (*forced_names, *to_restart)
         run_ids = {**(interrupted_run if remaining else {}), **to_restart}

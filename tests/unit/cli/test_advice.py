@@ -333,5 +333,5 @@ def test_through_the_command(tmp_path):
         "redkeep backup now -f shop.yaml" in run("explain", "backup-overdue", "-f", "shop.yaml").ok().stdout
     )
     init = ("init", "--mode", "standalone", "--host", "local")
-    assert run(*init, "-f", "shop.yaml").ok().text.endswith("redkeep plan -f shop.yaml")
-    assert run(*init, "-f", "./redkeep.yaml").ok().text.endswith("redkeep plan")
+    assert run(*init, "-f", "shop.yaml").ok().text.endswith("redkeep apply -f shop.yaml")
+    assert run(*init, "-f", "./redkeep.yaml").ok().text.endswith("redkeep apply")

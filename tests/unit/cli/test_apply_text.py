@@ -10,12 +10,13 @@ from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_
 from redkeep.cli.commands.apply import _text
 from redkeep.cli.terminal import event_line
 from redkeep.errors import ReplyError
-from redkeep.model.events import StageStarted
+from redkeep.model.events import StageStarted, StepDone
 from redkeep.model.health import Health
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
 from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.writes import write_conditions
+from redkeep.run import progress
 from redkeep.usecases.apply.command import ApplyResult
 from redkeep.usecases.url import Endpoint
 
@@ -55,3 +56,20 @@ def test_restart_of_a_former_primary_is_listed_once() -> None:
     steps = [Step("restart", action, "h1", "h1:6379") for action in ("switchover", "restart")]
     lines = [event_line(StageStarted("restart", (step,)), verbose=False) for step in steps]
     assert lines == ["switch over a primary: h1:6379", "restart servers: h1:6379"]
+
+
+def test_a_step_that_ctrl_c_has_ended_is_not_called_failed():
+    step = Step("engine", "install", "h1")
+    assert "failed" in event_line(StepDone(step, 1.0, "failed"), verbose=False)
+    assert event_line(StepDone(step, 1.0, "failed", is_cancelled=True), verbose=False) is None
+
+
+def test_a_small_download_has_its_own_unit_and_ends_only_once(monkeypatch):
+    monkeypatch.setattr(progress, "_INTERVAL", 0)
+    events = []
+    meter = progress.ProgressMeter("downloading", 3000, events.append)
+    meter.add(2999)
+    meter.add(1)
+    meter.end()
+    assert [event.done == event.total for event in events[-3:]] == [False, False, True]
+    assert (events[-1].total, events[-1].unit) == (2.9, "KiB")

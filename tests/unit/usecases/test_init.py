@@ -66,6 +66,15 @@ def test_file_fits_80_columns() -> None:
     assert load(text).hosts[0].zone == "aliyun/cn-shanghai-a"
 
 
+def test_the_examples_for_a_window_and_containers_work_without_their_marks():
+    text = render(Answers(mode="sentinel", hosts=hosts(*HOSTS), recipient="json://example.com"))
+    assert max(map(len, text.splitlines())) <= 80
+    file, _, examples = text.partition("# updates:")
+    spec = load(file + "updates:" + examples.replace("\n# ", "\n"))
+    assert spec.updates.window
+    assert spec.endpoint.containers
+
+
 def test_public_address_is_empty_if_ssh_uses_a_private_address_or_a_name() -> None:
     addresses = [
         public_address(parse_host(h, 1))

@@ -8,10 +8,11 @@ import typer
 
 from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, AccountOption, FileOption, JsonOption
-from redkeep.cli.output import err, show, wrapped
+from redkeep.cli.output import err, show, table, wrapped
 from redkeep.cli.running import run
 from redkeep.messages import joined, tr
 from redkeep.messages.translation import translated
+from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
     from redkeep.usecases.client import ClientSettings
@@ -48,6 +49,13 @@ def client(
     from redkeep.usecases.client import libraries
 
     if name is None:
+        if not json:
+            ways = [
+                [tr("An address or URL:"), Run("url", "--reveal")],
+                [tr("For a container:"), Run("client", "compose")],
+                [tr("For a library below:"), Run("client", "NAME")],
+            ]
+            err(table(ways) + "\n")
         lines = [f"{lib['name']:<17}" + tr(lib["title"]) + lib["limits"] for lib in libraries()]
         show({"libraries": libraries()}, json, lambda _: joined("\n", lines))
         return
@@ -61,9 +69,35 @@ def client(
     document = settings.as_json()
     if stack:  # the version is reported in the form in which it was requested
         document["library"] = library.name.removesuffix(f"-{library.stack}")
+    if not json and library != COMPOSE:  # its few lines are such a summary
+        err(_summary(settings) + "\n")
     show(document, json, lambda _: _text(settings))
     for note in () if json else settings.notes:
         err(note if note.endswith("]") else wrapped(note))  # a list for the deployment file stays on one line
+
+
+def _summary(settings: ClientSettings) -> str:
+    """What a cloud's console would show, and how a program uses the settings. It goes to standard error."""
+    details = settings.details
+    addresses = ", ".join(map(str, details.sentinels if details.mode == "sentinel" else details.servers))
+    if details.mode == "sentinel":
+        rows = [[tr("Sentinels:"), addresses], [tr("Master name:"), details.deployment]]
+    elif details.mode == "cluster":
+        rows = [[tr("Cluster nodes:"), addresses]]
+    else:
+        rows = [[tr("Address:"), str(details.servers[0])]]
+    if details.needs_password:
+        options = ["--account", details.account] if details.account else []
+        rows += [
+            [tr("User:"), details.account or "default"],
+            [tr("Password:"), Run("url", *options, "--reveal")],
+        ]
+    if details.ca:
+        rows.append([tr("TLS, CA file:"), details.ca])
+    rows += [
+        ["" if number else tr("In your code:"), line] for number, line in enumerate(settings.library.use)
+    ]
+    return table(rows) + "\n" + tr("Save the settings below in your project. They add timeouts and retries.")
 
 
 def _text(settings: ClientSettings) -> str:

@@ -214,7 +214,7 @@ def init(
             answers = _with_name(answers)
     spec = write(render(answers), file, force=force)
     keep_for_apply(answers, file)
-    _show_result(spec, file, json=json, next=Run("plan"))
+    _show_result(spec, file, json=json, next=Run("apply"))
     if lacks_hosts(mode, hosts) and not accept_risk and not json:
         out(
             wrapped(

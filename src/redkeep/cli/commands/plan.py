@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from redkeep.cli.colours import BAD, CAUTION, GOOD
-from redkeep.cli.firstplan import decisions
+from redkeep.cli.firstplan import decisions, encryption
 from redkeep.cli.inputs import load_for_apply
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, out, show, table, wrapped
@@ -118,12 +118,13 @@ def plan_text(
     if planned.applications and not asked_next:
         title = tr("What applications notice") if is_takeover else tr("Applications must be changed")
         parts.append("\n" + title + ":\n" + bullets(planned.applications))
-    if is_new:
+    if is_new and everything:
         rows = [[primary, ", ".join(replicas) or tr("none")] for primary, *replicas in planned.shards]
         parts.append("\n" + table([[tr("primary"), tr("replicas")], *rows], indent="  "))
         if planned.sentinels:
             parts.append(tr("  Sentinels: {sentinels}", sentinels=", ".join(planned.sentinels)))
-        parts.append("\n" + decisions(planned))
+    if is_new:
+        parts.append(("\n" if len(parts) > 1 else "") + decisions(planned))
     if steps and not is_summary:
         parts.append(tr("\nSteps ({count}):\n", count=len(steps)) + table(_step_rows(steps), indent="  "))
     engine = planned.engine
@@ -132,8 +133,6 @@ def plan_text(
             tr("\nEngine: {title}\n", title=engine.title)
             + bullets([*filter(None, [engine.why]), *engine.notes, *engine.doubts])
         )
-    if is_summary and (opened := dict.fromkeys(s.host for s in steps if s.action == "open-ports")):
-        parts.append(wrapped(tr("apply opens ports in the firewalls of {hosts}.", hosts=listed(opened))))
     if planned.accounts and (
         is_new or everything or not (steps or before_question) or any(s.action == "set-users" for s in steps)
     ):
@@ -181,13 +180,14 @@ def plan_text(
     if notes := [
         *(planned.detected_addresses if everything else ()),
         *(note for note in (engine.notes if engine and is_summary else ()) if "CVE-" not in note),
-        *(n for n in planned.notes if n not in planned.applications),
+        *(n for n in planned.notes if n not in (*planned.applications, *(planned.details * is_summary))),
     ]:
         parts.append(tr("\nNotes:\n") + bullets(notes))
     if not everything and not before_question and not planned.blocked:
         is_due = (has_work or planned.pending) and not planned.restoring
         parts.append(
-            tr("\nEvery detail: {plan}", plan=Run("plan", "--all"))
+            ("" if is_new else "\n")
+            + tr("Every detail: {plan}", plan=Run("plan", "--all"))
             + (tr(". To do it: {apply}", apply=Run("apply")) if is_due else "")
         )
     return joined("\n", parts)
@@ -197,20 +197,21 @@ def _network_sections(planned: PlanReport, *, everything: bool, with_commands: b
     """Yields the sections on addresses, encryption and firewall rules."""
     if planned.is_new and not everything:
         if planned.firewall_rules:
-            yield tr("\nSecurity group of the cloud, inbound TCP:\n") + _firewall_table(planned)
+            title = tr(
+                "Security group, inbound TCP (for tccli and aliyun: {plan}):", plan=Run("plan", "--all")
+            )
+            yield title + "\n" + _firewall_table(planned)
             if planned.blocked and planned.has_closed_path and with_commands:
                 yield _cloud_commands_text(planned)
-            else:
-                yield tr("As commands for tccli and aliyun: {plan}", plan=Run("plan", "--all"))
         return
     moves_addresses = not planned.changes or any(
         c.key.startswith(("clients", "hosts.")) for c in planned.changes
     )
     if everything or (planned.applications and moves_addresses):
         addresses, (switch, _, why) = planned.address_reason, planned.tls.partition(": ")
-        if not everything:  # only the first part of each reason
-            addresses, why = addresses.partition(";")[0], why.partition(": ")[0]
         tls = (tr_in("switch", "on") if switch == "on" else tr_in("switch", "off")) + ": " + why
+        if not everything:
+            addresses, tls = addresses.partition(";")[0], encryption(planned)
         yield "\n" + table([[tr("Addresses:"), addresses], [tr("Encryption:"), tls]])
     if planned.clear_text and (
         everything or moves_addresses or "clear-text" not in planned.spec.accepted_risks
@@ -322,8 +323,8 @@ def _firewall_table(planned: PlanReport) -> str:
             tr("your applications") if rule.lacks_source(planned.spec) else rule.source.removesuffix("/32")
         )
         sources[source] = None
-    rows = [[tr("port"), tr("purpose"), tr_in("rule", "from")]]
+    rows = []
     for purpose, (ports, sources) in merged.items():
         numbers = ",".join(map(str, to_ranges(ports)))
-        rows.append([numbers, tr(purpose), ", ".join(sources)])
+        rows.append([numbers, tr(purpose), tr("from {sources}", sources=joined(", ", sources))])
     return table(rows, indent="  ")

@@ -21,10 +21,8 @@ class KeyChange(Value):
 
     @property
     def text(self) -> str:
-        old, new = (
-            tr("(not set)") if v is None else as_typed(self.key, v) or tr("(empty)")
-            for v in (self.old, self.new)
-        )
+        words = {None: tr("(not set)"), "": tr("(empty)"), "{}": tr("(set)")}
+        old, new = (words.get(v) or as_typed(self.key, v or "") for v in (self.old, self.new))
         return f"{self.key}: " + old + " -> " + new
 
 

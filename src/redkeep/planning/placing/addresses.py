@@ -105,6 +105,8 @@ class TlsDecision(Value):
     #: for a running deployment that gets TLS: the form to plan for now, and the one that the file asks for
     stage: TlsStage = ""
     goal: TlsStage = ""
+    #: whether ``tls: auto`` has just chosen, by the kind of the addresses
+    is_by_addresses: bool = False
 
 
 def plan_addresses(
@@ -215,11 +217,12 @@ def _wanted_tls(
     if decided and decided.tls and decided.tls_stage != "both":
         return TlsDecision(True, tr("unchanged since the first apply"))
     if not public_traffic:
-        return TlsDecision(False, tr("nothing crosses public addresses"))
+        return TlsDecision(False, tr("nothing crosses public addresses"), is_by_addresses=True)
     if decided and (decided.public or decided.clients == "public"):
         return TlsDecision(False, tr("unchanged since the first apply"), public_traffic)
     if engine.tls:
-        return TlsDecision(True, tr("crosses public addresses") + ": " + "; ".join(public_traffic))
+        why = tr("crosses public addresses") + ": " + "; ".join(public_traffic)
+        return TlsDecision(True, why, is_by_addresses=True)
     return TlsDecision(False, tr("{engine} was built without TLS", engine=engine), public_traffic)
 
 

@@ -26,12 +26,12 @@ from redkeep.planning.capacity import check_keys_fit, memory_overflows
 from redkeep.planning.datadisk import check_data_disks
 from redkeep.planning.derive import State
 from redkeep.planning.dnsnames import lost_names
-from redkeep.planning.endpoint import check_proxies
+from redkeep.planning.endpoint import check_proxies, proxy_details
 from redkeep.planning.engineoption import Option
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.health.hosts import backup_setup_problem
 from redkeep.planning.identity import stored_membership
-from redkeep.planning.memorylimit import memory_limit, running_limit
+from redkeep.planning.memorylimit import left_to_others, memory_limit, reserve_note, running_limit
 from redkeep.planning.migration.facts import OldView
 from redkeep.planning.migration.texts import status_of
 from redkeep.planning.oldservers.sockets import open_socket_notes
@@ -50,7 +50,7 @@ from redkeep.planning.synccost import plan_bytes
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.traffic import monthly_bytes
 from redkeep.planning.upgrade import suggested_restarts
-from redkeep.planning.verificationtraffic import verification_note
+from redkeep.planning.verificationtraffic import verification_downloads, verification_note
 from redkeep.planning.window.summary import WindowStatus
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
 from redkeep.run.health.networkcut import cut_of
@@ -145,6 +145,12 @@ class PlanReport(Value):
     #: the sentences that stand before all else
     first: tuple[str, ...] = ()
     window: WindowStatus | None = None
+    #: the notes for which the summary of a new deployment has a short form, such as the next two
+    details: tuple[str, ...] = ()
+    downloads: str = ""
+    left_to_others: str = ""
+    is_one_network: bool = False
+    is_tls_by_addresses: bool = False
 
     def is_about_default(self, problem: Finding) -> bool:
         """Whether a warning follows only from ``maxmemory: auto``. The owner has not announced so much data."""
@@ -313,9 +319,19 @@ def plan_report(
     limit = memory_limit(spec, state.placement, observed.facts, running_limit(spec, observed))
     notes = plan_notes(deployment, state, steps, hosts_with_old_servers, existing=existing)
     is_due = not (existing and steps) or deployment.edit.touches("backup", "maxmemory")
+    downloads = verification_downloads(spec, observed, limit) if is_due else ""
+    reserve = left_to_others(spec, state.placement, observed)
     return PlanReport(
         spec=spec,
         plan=steps,
+        downloads=downloads,
+        left_to_others=reserve,
+        details=(
+            verification_note(downloads),
+            reserve and reserve_note(spec, state.placement, observed),
+            *proxy_details(desired, observed),
+        ),
+        is_one_network=len({host.network for host in state.addresses.hosts.values()}) == 1,
         left_out=state.request.left_out,
         backs_up_writes=deployment.systemd and spec.backs_up_writes(state.expected_engine),
         memory_limit=limit,
@@ -326,9 +342,10 @@ def plan_report(
         firewall_rules=security_group_rules(desired.spec, state.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if (state.tls.goal if state.tls.stage else state.tls.on) else 'off'}: {state.tls.why}",
+        is_tls_by_addresses=state.tls.is_by_addresses,
         clear_text=state.tls.clear_text,
         detected_addresses=tuple(state.addresses.notes),
-        notes=tuple(filter(None, [*notes, verification_note(spec, observed, limit) if is_due else ""])),
+        notes=tuple(filter(None, [*notes, verification_note(downloads)])),
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
             # These hints would take a host that was not contacted for one that is down.

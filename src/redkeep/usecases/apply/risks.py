@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approval, ApprovalKind, Approve
+from redkeep.model.events import ApprovalKind, Approve, risk_question
 from redkeep.model.finding import Finding, Severity
 from redkeep.model.plan import Plan
 from redkeep.model.risks import RiskName
@@ -77,7 +77,7 @@ async def confirm_risk(approve: Approve, spec: Spec, name: RiskName, risk: Refus
     kind: ApprovalKind = "clear-text" if name == "clear-text" else "risk"
     advice = _advice(spec, name, risk)
     risk.next = risk.next and advice
-    if not await approve(Approval(kind, tr("continue anyway?"), str(risk), advice)):
+    if not await approve(risk_question(risk, advice, kind)):
         risk.next = advice
         raise risk
 

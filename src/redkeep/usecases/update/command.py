@@ -16,7 +16,7 @@ from redkeep.errors import EngineError, RedkeepError, RefusedError, SpecError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
+from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.finding import by_key, listed
 from redkeep.model.plan import Plan
 from redkeep.model.updates import Fix, Updates
@@ -96,7 +96,7 @@ async def update(
         done: list[StepResult] = []
         checks: list[Check] = []
         if report.plan:
-            text = tr("carry out {steps}?", steps=these_steps(len(list(report.plan))))
+            text = tr("carry out this plan?")
             await confirm(
                 approve, question(text, applications=report.applications), next=tr("run the command again")
             )
