@@ -130,13 +130,13 @@ packages: install
 
 BENCHMARKS = startup.py 'creation.py --rounds 3' 'check.py --rounds 3' 'reshard.py --rounds 1 --keys 200000' \
 	'keys.py --keys 200000'
-ROOT_BENCHMARKS = 'deployment.py --rounds 1' rescue.py
+ROOT_BENCHMARKS = 'withansible.py --rounds 1' rescue.py
 
 # Each prints its figures beside the other side's. Status 3 means that this machine misses a goal, which is no failure.
 bench: install packages
 	@set -- $(BENCHMARKS); failed=; \
 	if [ "$$(id -u)" = 0 ]; then set -- "$$@" $(ROOT_BENCHMARKS); else \
-		echo "not root: bench/deployment.py (needs whole hosts) and bench/rescue.py (mounts an image) are left out"; fi; \
+		echo "not root: bench/withansible.py (needs whole hosts) and bench/rescue.py (mounts an image) are left out"; fi; \
 	for benchmark; do \
 		echo "== bench/$$benchmark"; $(BIN)/python bench/$$benchmark; \
 		case $$? in 0) ;; 3) echo "a goal was missed" ;; *) failed="$$failed $${benchmark%%.py*}" ;; esac; \

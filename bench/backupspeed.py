@@ -1,7 +1,7 @@
 """Measures backups and restores of local servers, with a folder as the store. Values have 1,000 bytes, half of them random.
 
-python -m bench.backupspeed over --mb 200       # a restore over the keys of a Cluster, beside the release eb3596b7
-python -m bench.backupspeed empty --mb 1000     # its backup beside that release, and its restore beside a plain load
+python -m bench.backupspeed over --mb 200       # a backup of a Cluster, and a restore over its keys
+python -m bench.backupspeed empty --mb 1000     # its backup, and its restore beside a plain load
 python -m bench.backupspeed memory --mb 1000    # the memory for a backup of one server that only the checker verifies
 """
 
@@ -22,7 +22,6 @@ from bench.restore import FILL
 from tests.live.backup.test_backup import deployment_folder
 from tests.live.everykind.engines import DEBIAN
 from tests.live.site import Site
-from tests.releases.released import WITH_JOBS, Released
 
 #: Downloads a snapshot, and lets a server load it. The arguments are the script, the backup and the snapshot.
 _LOAD = """
@@ -50,17 +49,13 @@ def fill(site: Site, keys: int) -> list[Any]:
 
 
 def compare(site: Site, case: str, keys: int) -> None:
-    released = Released.like(site.run, WITH_JOBS)
-    released("apply", "--yes").ok()
+    site.apply()
     primaries = fill(site, keys)
-    for title, run in ((WITH_JOBS, released), ("this version", site.run)):
-        run("apply", "--yes").ok()
-        backup = timed(f"verified backup, {title}", run, "backup", "now", "--json").ok().json
-        assert backup["keys"] == keys
-        if case == "over":
-            result = timed(f"restore with its undo, {title}", run, "restore", "--yes", "--json").ok().json
-            assert (result["keys"], bool(result["kept"])) == (keys, True)
+    backup = timed("verified backup", site.run, "backup", "now", "--json").ok().json
+    assert backup["keys"] == keys
     if case == "over":
+        result = timed("restore with its undo", site.run, "restore", "--yes", "--json").ok().json
+        assert (result["keys"], bool(result["kept"])) == (keys, True)
         return
     for server in primaries:
         server.flushall()

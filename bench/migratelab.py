@@ -62,7 +62,8 @@ class Setup:
     old: Any
     #: when the last cut-over said that applications can use the deployment
     usable: float = 0
-    #: when the last command ended
+    #: when the last command began and ended
+    began: float = 0
     ended: float = 0
 
     @property
@@ -102,7 +103,7 @@ class Setup:
     def migrate(self, title: str, *arguments: str) -> dict[str, Any]:
         run, size, servers = self.site.run, self.old.info("memory")["used_memory"], self.server_seconds()
         command, errors = run.argv("migrate", *arguments, *CONFIRM, "--json"), ""
-        sent, began = self.operator_bytes(), time.monotonic()
+        sent, self.began = self.operator_bytes(), time.monotonic()
         with (
             job_usage(self.lab) as job,
             tempfile.TemporaryFile() as output,
@@ -122,7 +123,7 @@ class Setup:
             raise SystemExit(f"{errors}{result}")
         report(
             title,
-            self.ended - began,
+            self.ended - self.began,
             f"{result['compared']:,} keys compared; {sent / 1e6:.2f} MB over the operator's link, {size / 1e6:.0f} MB "
             f"of data; servers {self.server_seconds() - servers:.1f} s; job {job[1] / 100:.1f} s, {job[0] >> 10} MB; "
             f"command {usage.ru_utime + usage.ru_stime:.1f} s, {usage.ru_maxrss >> 10} MB",
@@ -144,6 +145,28 @@ def job_usage(lab: Lab) -> Iterator[list[int]]:
     thread.start()
     try:
         yield usage
+    finally:
+        ended.set()
+        thread.join()
+
+
+@contextmanager
+def time_until_copied(setup: Setup, keys: int) -> Iterator[None]:
+    login, ports = setup.admin_login(), [port for _, port in setup.site.access()["servers"]]
+    servers = [redis.Redis(setup.lab[NEW_HOST].private, port, **login) for port in ports]
+    ended = threading.Event()
+
+    def count() -> None:
+        while not ended.wait(0.2):
+            if sum(server.dbsize() for server in servers) >= keys:
+                return report("redkeep, until copied", time.monotonic() - setup.began, f"{keys:,} keys")
+        return None
+
+    with setup.lab.inside(NEW_HOST):
+        thread = threading.Thread(target=count)
+        thread.start()
+    try:
+        yield
     finally:
         ended.set()
         thread.join()
@@ -239,7 +262,8 @@ def measure_speed(setup: Setup, keys: int, redis_shake: Path | None, limit: floa
             Path(command[0]).name, seconds, f"{sum(setup.on_each_shard('DBSIZE')):,} keys copied; {detail}"
         )
         setup.on_each_shard("FLUSHALL")
-    setup.migrate("redkeep, by copy", setup.url, "--copy")
+    with time_until_copied(setup, keys):
+        setup.migrate("redkeep, by copy", setup.url, "--copy")
     setup.site.run("migrate", "--cancel", *CONFIRM).ok()
     setup.migrate("redkeep, by replication", setup.url)
 

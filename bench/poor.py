@@ -1,9 +1,11 @@
-"""Measures what running costs on three hosts in two clouds, beside the last release.
+"""Measures what running costs on three hosts in two clouds.
 
     python -m bench.poor                            Sentinel and Cluster, 200 MB
+    python -m bench.poor --released                 the same beside the last release
     python -m bench.poor --mode standalone --mb 20 --minutes 2
 
-Each deployment has its own lab (tests/lab), Valkey with TLS, an append-only file, and backups to a shared folder.
+Each deployment has its own lab (tests/lab), Valkey with TLS, an append-only file, backups to a bucket (``rclone serve s3``),
+and alerts from the hosts.
 
 1. At rest: the bytes that all hosts send to each other in a minute, as GB per month, beside the figure of `plan`.
 2. With three writes a second: the processor time of the servers and Sentinels, and that of all else on the hosts.
@@ -23,7 +25,8 @@ from pathlib import Path
 
 from tests.histories.resp import Login, address_of
 from tests.lab import Lab, ballast
-from tests.lab.site import Site
+from tests.lab.alerted import ALERTS, alerted
+from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 from tests.releases.released import RELEASES, Released
 
 from redkeep.planning.traffic import MONTH_S
@@ -34,18 +37,23 @@ clients: public
 persistence: rdb+aof
 engine: {{flavor: valkey, source: bundled}}
 accept_risk: [engine-flaw]
-backup: {{to: /mnt/backups, every: 24h}}
+backup: {{to: 's3:http://198.51.100.200:9000/shop-backups', every: 24h, environment: [{keys}]}}
 """
 
 
 class Side:
     def __init__(self, mode: str, commit: str, stack: ExitStack) -> None:
         self.name, self.shards = f"{mode:10} {commit or 'this':8}", 3 if mode == "cluster" else 1
-        self.lab = stack.enter_context(Lab(["a11", "a12", "b13"], shared="/mnt/backups"))
-        self.site = Site.at(self.lab, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        self.lab = stack.enter_context(Lab(["a11", "a12", "b13"]))
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        stack.enter_context(s3_server(self.lab, folder))
+        hosts = stack.enter_context(alerted(self.lab, folder))
+        self.site = hosts.site
+        self.site.run.environment = {**self.site.run.environment, **CREDENTIALS, **hosts.urls}
         if commit:
             self.site.run = Released.like(self.site.run, commit)
-        self.site.write(FILE.format(mode=mode, replicas=1 if mode == "cluster" else 2))
+        replicas = 1 if mode == "cluster" else 2
+        self.site.write(FILE.format(mode=mode, replicas=replicas, keys=", ".join(CREDENTIALS)) + ALERTS)
         self.planned = self.site.run("plan", "--json").json.get("traffic_per_month")
         self.site.apply()
         self.site.run("backup", "now").ok()
@@ -64,9 +72,7 @@ class Side:
 
     def restart(self, megabytes: float, mbit: float) -> tuple[int, float]:
         run = self.site.run
-        run.write(
-            run.file.read_text().replace(", every: 24h", "")
-        )  # the shared folder is too small for this data
+        run.write(run.file.read_text().replace(", every: 24h", ""))
         self.site.apply()
         url = self.site.run("url", "--user", "admin", "--reveal", "--json").ok().json
         login = Login(url["password"], url["user"], ssl.create_default_context(cafile=url["ca"]))
@@ -93,12 +99,15 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--mode", choices=["sentinel", "cluster", "standalone"], action="append")
+    parser.add_argument("--released", action="store_true")
     parser.add_argument("--minutes", type=int, default=5)
     parser.add_argument("--mb", type=float, default=200)
     parser.add_argument("--mbit", type=float, default=100)
     options = parser.parse_args()
     with ExitStack() as stack:
-        cases = itertools.product(options.mode or ["sentinel", "cluster"], [RELEASES[-1], ""])
+        cases = itertools.product(
+            options.mode or ["sentinel", "cluster"], [RELEASES[-1]] * options.released + [""]
+        )
         sides = [Side(mode, commit, stack) for mode, commit in cases]
         write_for(sides, 70)  # until the scripts of the start have ended, and the chains have begun
         sent = [side.sent() for side in sides]

@@ -19,6 +19,7 @@ import argparse
 import asyncio
 import json
 import os
+import re
 import statistics
 import sys
 import tempfile
@@ -158,7 +159,9 @@ class Bench:
             replicated_from = {n["primary"] for n in status["nodes"] if n["role"] == "replica"}
             # The engine's command saves no role, and bench.crash edits the scripts. Both count as a difference.
             problems = status["problems"]
-            only_differs = problems and all("differs from its file" in problem for problem in problems)
+            only_differs = problems and all(
+                re.search("differs from its file|repair is needed", p) for p in problems
+            )
             in_sync = all(n["link"] == "up" for n in status["nodes"] if n["role"] == "replica")
             if (status["state"] == "ok" or (only_differs and in_sync)) and replicated_from <= primaries:
                 return
@@ -168,7 +171,7 @@ class Bench:
                         port = int(next(iter(primaries)).partition(":")[2])
                         await self.admin(int(node["name"].partition(":")[2])).replicaof("127.0.0.1", port)
             await asyncio.sleep(0.5)
-        raise SystemExit("the deployment did not become healthy again")
+        raise SystemExit(f"the deployment did not become healthy again: {problems}")
 
     async def change(self, results: Results, *, with_redkeep: bool) -> None:
         await self.settled()
