@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 import time
 from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -161,3 +162,26 @@ def test_todays_code_restores_a_released_backup_with_modules(fresh_lab: LabFacto
     write(site, "today")
     restore(site, backup["id"])
     assert read(site) == {"released"}
+
+
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_todays_code_restores_a_second_that_the_last_release_stored(source, fresh_lab, tmp_path):
+    lab = fresh_lab(["a11"])
+    site = Site.at(lab, tmp_path)
+    site.run.environment = {**site.run.environment, **CREDENTIALS}
+    run = Installed.of(site.run, source, tmp_path / "installed")
+    old = Released.like(site.run, RELEASES[-1])
+    with s3_server(lab, tmp_path):
+        site.write(f"mode: standalone\nreplicas: 0\npersistence: rdb+aof\n{COMMON}{BACKUP}")
+        old("apply", "--yes").ok()
+        upload = f"systemctl start redkeep-{NAME}-backup-writes.service"
+        eventually(lambda: lab.exec("a11", f"{upload} && cat /var/lib/redkeep/{NAME}/backup/chain-*/id"))
+        old("cli", "set", "key", "before").ok()
+        time.sleep(2)
+        second = datetime.now(UTC).isoformat(timespec="seconds")
+        time.sleep(2)
+        old("cli", "set", "key", "after").ok()
+        time.sleep(4)
+        lab.exec("a11", f"{upload} && {upload}")
+        run("restore", "--at", second, "--yes").ok()
+        assert run("cli", "get", "key").ok().stdout == "before\n"

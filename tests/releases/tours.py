@@ -212,6 +212,11 @@ def watch(tour: Tour) -> None:
                     seconds=40,
                     what="the first judgement of health",
                 )
+                until(
+                    lambda: not re.search(r'"evictions": ?null', get("/state")),
+                    seconds=40,
+                    what="the second sample, which a rate needs",
+                )
                 for route in _ROUTES:
                     if text := get(route):
                         tour.lines.add(f"route watch/page: {route}")
