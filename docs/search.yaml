@@ -56,12 +56,12 @@ words:
     browse#with-a-graphical-client: GUI, RedisInsight, AnotherRedisDesktopManager, SSH tunnel
     applications: connection string, URL, client configuration, show password
     accounts: read-only user, ACL, permissions
-    edits: change configuration, redis.conf, maxmemory, eviction policy
+    edits: change configuration, redis.conf, increase memory, maxmemory, eviction policy
     change#add-remove-or-replace-a-host: node, server, replica, scale, larger, bigger, move
     change#more-shards-and-moving-hash-slots: add shard, scale out, rebalance, resharding
     change#upgrade: Redis version, rolling, switch to Valkey
     change#planned-stops-of-a-host: reboot, maintenance, manual failover, switchover
-    change#remove-a-deployment: uninstall, destroy
+    change#remove-a-deployment: uninstall everything, destroy, delete, clean up
     change#replace-passwords-and-certificates: change password, rotate, reset, renew
     grow#turn-tls-on: enable encryption, SSL
     cheap-servers#a-replica-is-behind: replication lag, full sync, slave
@@ -101,17 +101,18 @@ words:
     deploy#下载太慢: 国内镜像 离线安装
     backup#配置备份: 定时 自动 COS OSS
     restore#恢复到任意一秒: 时间点 回档 回滚
+    restore#主机全部丢失之后: 三台服务器全没了 都没了 从备份恢复 容灾 新服务器
     restore#演练恢复: 验证备份
     alerts: 报警 通知 钉钉 企业微信 飞书 邮件
     browse#使用图形客户端: 可视化工具 SSH 隧道 RedisInsight AnotherRedisDesktopManager
     applications: 连接地址 客户端配置 查看密码
     accounts: 只读用户 权限 ACL
-    edits: 参数 淘汰策略
+    edits: 参数 淘汰策略 扩容内存 加内存 调大 maxmemory
     change#添加移除或替换主机: 扩容 缩容 加节点 下线 从库
     change#增加分片和迁移哈希槽: 集群扩容
     change#升级: 版本
     change#主机计划内停机: 重启服务器 维护 手动主从切换
-    change#删除部署: 卸载
+    change#删除部署: 彻底卸载 清理
     change#更换密码和证书: 修改密码 改密码 重置 轮换
     cheap-servers#副本有延迟: 主从同步 从库 全量同步
     top: 变慢 卡顿 延迟 慢查询 热 key CPU

@@ -1,4 +1,4 @@
-"""Prints the tables of client libraries in docs/measurements.md.
+"""Prints how long each client library pauses in a failover.
 
     python -m tests.clients.table [--runs 3] [--only lettuce,jedis]
     python -m tests.clients.table --defaults [--json FILE]

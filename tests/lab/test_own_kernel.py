@@ -52,7 +52,7 @@ def longest_pause(times, since):
 
 
 def test_a_full_server_leaves_the_tenant_alone(fresh_lab, tmp_path):
-    """With -s, it prints the longest pauses that docs/measurements.md has."""
+    """With -s, it prints the longest pauses."""
     lab = fresh_lab({"a11": "forky"}, layers=["kernel", "mariadb"])
     with own_kernel(lab, "a11", tmp_path) as run, alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
         site, tenants = shop.site, Tenants(run, None)

@@ -1,4 +1,4 @@
-"""Follows the tutorial on three empty hosts, and compares the output that it prints with the real one."""
+"""Follows the tutorial on three hosts with tenants, and compares the output that it prints with the real one."""
 
 import re
 import shlex
@@ -18,12 +18,12 @@ ASKING = ("apply", "restore", "kept dismiss", "destroy")
 
 def comparable(text):
     """Leaves out figures, line breaks, and the quotes that redis-cli prints only in a terminal."""
-    return re.sub(r'\s|"|\d[\d.]*( [KM]?i?B)?', "", text)
+    return re.sub(r'\s|"|\d[\d.]*( [KMG]?i?B)?', "", text)
 
 
 @pytest.mark.parametrize(("page", "language"), [("tutorial.md", "en"), ("tutorial.zh.md", "zh")])
 def test_tutorial(page, language, fresh_lab, root, tmp_path):
-    lab = fresh_lab(["a11", "a12", "a13"])
+    lab = fresh_lab(["a11", "a12", "a13"], tenants=["a11"])
     run, text = Site.at(lab, tmp_path).run, (root / "docs" / page).read_text("utf-8")
     run.environment = {**run.environment, **CREDENTIALS, "TZ": "UTC", "REDKEEP_LANG": language}
     file = re.search(r"(?s)```yaml\n(.*?)```", text)[1].replace("203.0.113.", "198.51.100.")

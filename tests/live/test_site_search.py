@@ -20,6 +20,9 @@ FIRST = {
     ("en", "out of memory"): "down.html#out-of-memory",
     ("en", "disk full tonight"): "down.html#a-disk-is-full",
     ("en", "Short read or OOM loading DB. Unrecoverable error"): "down.html#a-server-cannot-load-its-files",
+    ("en", "uninstall everything"): "change.html#remove-a-deployment",
+    ("zh", "扩容内存"): "edits.zh.html",
+    ("zh", "三台服务器全没了 从备份恢复"): "restore.zh.html#主机全部丢失之后",
     ("zh", "内存满了"): "down.zh.html#内存满了",
     ("zh", "改密码"): "change.zh.html#更换密码和证书",
 }

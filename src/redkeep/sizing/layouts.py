@@ -26,7 +26,7 @@ SNAPSHOT_RATE = 100e6
 #: Bytes per second that one host is assumed to read from the backup store.
 STORE_RATE = 100e6
 #: Bytes per second at which one host verifies and loads a shard, and the seconds that any restore needs. These are from
-#: ``python -m bench.backupspeed``, in "Backups and restores" of docs/measurements.md.
+#: ``python -m bench.backupspeed`` on two Xeon cores at 2 GHz.
 _RESTORE_RATE, _RESTORE_START_SECONDS = 30e6, 5
 #: Default hard and soft ``client-output-buffer-limit`` of a replica. Above a limit, a full synchronization restarts.
 _HARD_LIMIT_BYTES, _SOFT_LIMIT_BYTES = 256 * _MIB, 64 * _MIB
