@@ -45,8 +45,11 @@ def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp
         assert alert.endswith("redkeep status")
         lab.power_on("a11")
         site.wait_ok()
-        (recovery,) = shop.look()
+        news = shop.look()
+        (recovery,) = [text for text in news if text.startswith("shop: recovered")]
         assert recovery.startswith("shop: recovered. Answering again: a11:26379, a11:6379")
+        # The others can learn only with their next look that a12 has failed to send.
+        assert all("a12 cannot send" in text for text in news if text != recovery), news
 
         shop.unblock("a12")
         assert site.apply()["changed"]
