@@ -482,13 +482,12 @@ class Watch:
         reports = [
             each for each in await self._logged_since(started - _UNWATCHED_S) if each[1].get("failover")
         ]
-        last_at, last_text = 0.0, ""
+        last_at = 0.0
         for at, event in reports:
-            # Several nodes report one failover, and a Sentinel that was off does so later.
-            is_new = at - last_at > _SAME_FAILOVER_S and event["text"] != last_text
+            is_new = at - last_at > _SAME_FAILOVER_S  # several nodes report one failover
             if is_new and at < started and not any(first <= at <= last for first, last in watched):
                 page.unwatched_failovers.append((at, event["subject"], event["text"]))
-            last_at, last_text = at, event["text"]
+            last_at = at
 
     async def _logged_since(self, since: float) -> list[tuple[float, dict[str, Any]]]:
         """Returns the events of ``redkeep log``, each after its time."""
