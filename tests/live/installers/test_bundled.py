@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from dataclasses import replace
 from functools import partial
 from http.server import BaseHTTPRequestHandler, SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -142,12 +143,22 @@ async def test_rclone_arrives_whole_with_xz_and_a_cut_archive_is_not_placed(host
     with pytest.raises(CommandFailed):
         await unpack(host, archive.read_bytes()[:-20], str(target), "xz")
     assert not list(tmp_path.iterdir())
-    (tmp_path / ".rclone.0a1b2c3d/bin").mkdir(parents=True)  # from a killed command
     await unpack(host, archive, str(target), "xz")
-    assert list(tmp_path.iterdir()) == [target]
     assert (await host.run(f"{target}/bin/rclone version")).stdout.startswith("rclone v")
     (target / "bin/rclone").touch()  # then its hash is compared
     assert await is_whole(host, str(target))
     with (target / "bin/rclone").open("r+b") as file:
         file.write(b"damage")
     assert not await is_whole(host, str(target))
+
+
+@pytest.mark.quick
+async def test_a_copy_deletes_only_what_killed_copies_of_its_program_have_left(host, tmp_path):
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/file").write_text("content")
+    archive = Path(shutil.make_archive(str(tmp_path / "packed"), "gztar", tmp_path / "source"))
+    base = tmp_path / "programs"
+    for name in (".a-1.0a1b2c3d", ".a-1.2.0a1b2c3d", "a-0"):
+        (base / name / "bin").mkdir(parents=True)
+    await unpack(host, archive, str(base / "a-1"))
+    assert {path.name for path in base.iterdir()} == {"a-1", ".a-1.2.0a1b2c3d", "a-0"}
