@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import shlex
-import subprocess
 from pathlib import Path
 
 from redkeep.hostscripts import script
+from tests import traces
 
 
 def call(program, code, *arguments, folder: Path, **variables):
@@ -18,7 +18,7 @@ def call(program, code, *arguments, folder: Path, **variables):
     file.write_text(script(program))
     settings = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in variables.items())
     text = f'. {shlex.quote(str(file))} ""\n{settings}{code}'
-    result = subprocess.run(
+    result = traces.run(
         ["bash", "-c", text, "test", *arguments], cwd=folder, capture_output=True, text=True, timeout=120
     )
     assert "unbound variable" not in result.stderr

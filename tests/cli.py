@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.messages.language import ENGLISH, chosen_language
-from tests import kernel, preloaded
+from tests import kernel, preloaded, traces
 
 COMMAND = (sys.executable, "-m", "redkeep")
 
@@ -98,7 +98,8 @@ class Redkeep:
             command, seconds = self.argv(*arguments), timeout or self.timeout
             if self.network:
                 command = ["nsenter", f"--net={self.network}", *command]
-            done = subprocess.run(
+            traces.note_redkeep(arguments, self.folder, self.variables(env))
+            done = traces.run(
                 command,
                 cwd=self.folder,
                 env=self.variables(env),

@@ -19,7 +19,7 @@ from hypothesis import settings
 
 from tests import kernel
 
-pytest_plugins = ["tests.tiers"]
+pytest_plugins = ["tests.tiers", "tests.evidence"]
 
 #: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
 #: caused by the change under test. Other runs use random examples.

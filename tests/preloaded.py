@@ -26,6 +26,8 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from tests import traces
+
 _CLONE_NEWNET = 0x40000000
 _PID_DIGITS = 10
 #: An exit status that no test expects.
@@ -47,6 +49,7 @@ class Process:
         network: Path | None = None,
         source: Path | None = None,
     ) -> None:
+        traces.note_redkeep(arguments, cwd, env)
         namespace = os.open(network or "/proc/thread-self/ns/net", os.O_RDONLY)
         self._pipe, theirs = os.pipe()  # for the PID, and then the exit status
         request = json.dumps([[os.fspath(word) for word in arguments], str(cwd), dict(env)]).encode()
@@ -96,6 +99,16 @@ def run(
         for _, theirs in pipes:
             os.close(theirs)
     received = {ours: b"" for ours, _ in pipes}
+    began = time.time()
+    try:
+        return _follow(process, received, arguments, timeout)
+    finally:
+        traces.note_command(["redkeep", *arguments], began, process.returncode, *received.values())
+
+
+def _follow(
+    process: Process, received: dict[int, bytes], arguments: Sequence[str], timeout: float
+) -> tuple[int, str, str]:
     deadline = time.monotonic() + timeout
     with selectors.DefaultSelector() as unfinished:
         for ours in received:

@@ -56,6 +56,10 @@ def mark_of(item):
     return "quick" if item.nodeid.startswith("tests/unit/") else "long"
 
 
+def tier_of(item):
+    return _TIER_OF_MARK[mark_of(item)]
+
+
 def part_of(item, count):
     """Depends only on the test's name, so a new test moves no other. Tests that share servers stay together."""
     scopes = {fixtures[-1].scope for fixtures in item._fixtureinfo.name2fixturedefs.values()}
@@ -78,7 +82,7 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     if tier := config.option.tier:
         _require_cases(items, TIERS[tier][0])
-        items[:] = [item for item in items if _TIER_OF_MARK[mark_of(item)] == tier]
+        items[:] = [item for item in items if tier_of(item) == tier]
     if config.option.part:
         number, count = config.option.part
         items[:] = [item for item in items if part_of(item, count) == number]

@@ -33,6 +33,14 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make test
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: evidence-test-${{ matrix.python }}-${{ github.run_attempt }}
+          path: |
+            build/evidence
+            build/durations
+          include-hidden-files: true # the journal in .redkeep
 
   # Whole hosts need root on Debian: tests/lab/README.md.
   test-hosts:
@@ -49,6 +57,14 @@ jobs:
           fetch-depth: 0
       - run: git config --system --add safe.directory "$PWD"
       - run: make test-hosts
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: evidence-test-hosts-${{ github.run_attempt }}
+          path: |
+            build/evidence
+            build/durations
+          include-hidden-files: true # the journal in .redkeep
 
   test-all:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -70,6 +86,14 @@ jobs:
       - run: git config --system --add safe.directory "$PWD"
       - run: sh tests/install-packages.sh python3-venv default-jdk-headless maven golang npm
       - run: make test-all PART=${{ matrix.part }}/12 PYTHON=/usr/bin/python3 NEWEST_PYTHON=/usr/local/bin/python3
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: evidence-test-all-${{ matrix.part }}-${{ github.run_attempt }}
+          path: |
+            build/evidence
+            build/durations
+          include-hidden-files: true # the journal in .redkeep
 
   # Users get newer libraries than requirements.txt has.
   test-wheel:
@@ -84,6 +108,14 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: make test-wheel
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: evidence-test-wheel-${{ github.run_attempt }}
+          path: |
+            build/evidence
+            build/durations
+          include-hidden-files: true # the journal in .redkeep
 
   build:
     runs-on: ubuntu-24.04

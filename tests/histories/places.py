@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
+from tests import traces
 from tests.lab import CLIENT_ADDRESS, Lab
 from tests.lab.hardware import best_available
 from tests.ports import free_block
@@ -71,7 +72,7 @@ class Local:
     def shell(self, host: str, command: str) -> subprocess.CompletedProcess[str]:
         """Runs in a session of its own, as under cron. Else a script of low priority would wait for all tests."""
         argv = ["bash", "-c", command]
-        return subprocess.run(argv, capture_output=True, text=True, timeout=300, start_new_session=True)
+        return traces.run(argv, capture_output=True, text=True, timeout=300, start_new_session=True)
 
     def path(self, host: str, path: str) -> Path:
         return Path(path)

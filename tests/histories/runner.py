@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from tests import traces
+
 from . import advice, generator, judges, origins  # noqa: F401  generator registers the kinds of steps
 from .catalogue import KINDS, in_lab
 from .places import InLab, Local
@@ -71,7 +73,11 @@ def run(history: History, commit: str = "", log: Callable[[str], None] = print) 
             outcome.broken, outcome.detail = violation.rule, str(violation)
         except Exception:
             outcome.broken, outcome.detail = "error", traceback.format_exc()
+        except KeyboardInterrupt:
+            _save_evidence(world)
+            raise
         if outcome.detail:
+            _save_evidence(world)
             timed_log(f"BROKEN {outcome.detail}")
             _log_hosts(world)
         outcome.writes, outcome.confirmed = len(world.ledger.all()), len(world.ledger.confirmed)
@@ -125,6 +131,12 @@ def _take(world: World, step: Step, previous: Step | None, outcome: Outcome) -> 
     judges.one_primary(world)
     judges.alert_says_down(world)
     return True
+
+
+def _save_evidence(world: World) -> None:
+    """Only under pytest, which runs a history in a process of its own."""
+    traces.note_folder(world.folder)
+    traces.save_early("history", traces.savers_of([traces.current]))
 
 
 def _log_hosts(world: World) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -61,8 +63,18 @@ def test_kept_history(file: Path, tmp_path: Path) -> None:
     if in_lab(History.parse(file.read_text()).setup) and (reason := why_unavailable()):
         pytest.skip(reason)
     command = [sys.executable, "-m", "tests.histories", "replay", str(file), "--into", str(tmp_path)]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert ": passed," in result.stdout, result.stdout + result.stderr
+    with subprocess.Popen(
+        command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as replay:
+        try:
+            output, _ = replay.communicate()
+        except BaseException:  # the test's time is over: let the history save its evidence
+            replay.send_signal(signal.SIGINT)
+            with suppress(subprocess.TimeoutExpired):
+                print(replay.communicate(timeout=120)[0])
+            replay.kill()
+            raise
+    assert ": passed," in output, output
 
 
 def redkeep(*words: str) -> str:

@@ -18,14 +18,18 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
+
+from tests import traces
 
 from . import cgroups, hardware, keeper
 from .bases import image_of, prepare, served_to
 from .clock import set_clock
 from .errors import LabError, LabUnavailable
+from .evidence import save_host
 from .facts import CLIENT, DEFAULT_HOSTS, INTERNET, PACKAGE_SERVER, ROUTERS, Host, hosts_of
 from .faults import DiskFaults, NetworkFaults
 from .machine import Machine
@@ -84,6 +88,8 @@ class Lab:
         self._groups = [*cgroups.lab_groups(self._instance), *limited]
         self._keeper = self._start_keeper()
         self._children, self._stalls = ExitStack(), ExitStack()
+        self._machines: dict[str, Machine] = {}
+        traces.labs[self] = self._savers
         try:
             self._build()
             for host in tenants:
@@ -91,6 +97,7 @@ class Lab:
                 self.tenants.docker(host)
                 self.tenants.compose(host, "tenant")
         except BaseException:
+            traces.save_early("failed-boot", self._savers())
             self.close()
             raise
 
@@ -139,6 +146,7 @@ class Lab:
 
     def close(self) -> None:
         """Stops the lab and waits until its processes, control groups and directory are gone."""
+        traces.labs.pop(self, None)
         self._stalls.close()
         if self._keeper.stdin is not None:
             self._keeper.stdin.close()
@@ -156,6 +164,8 @@ class Lab:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if error and not isinstance(error, GeneratorExit):
+            traces.save_early("", self._savers())
         self.close()
 
     def __getitem__(self, name: str) -> Host:
@@ -168,7 +178,7 @@ class Lab:
     ) -> subprocess.CompletedProcess[str]:
         """Runs a program of this machine in the network of the client or of a host, and captures its output."""
         options = {"capture_output": True, "text": True, **options}
-        return subprocess.run(self._argv(argv, where), timeout=timeout, **options)
+        return traces.run(self._argv(argv, where), [f"{where}:", *argv], timeout=timeout, **options)
 
     def popen(self, argv: Sequence[str], where: str = CLIENT, **options: Any) -> subprocess.Popen[Any]:
         return subprocess.Popen(self._argv(argv, where), **options)
@@ -190,8 +200,12 @@ class Lab:
     ) -> subprocess.CompletedProcess[str]:
         """Runs a shell command inside a host. Needs neither the host's network nor SSH."""
         argv = self._machine(name).command(*([] if user == "root" else ["runuser", "-u", user, "--"]))
-        result = subprocess.run(
-            [*argv, "bash", "-c", command], capture_output=True, text=True, timeout=timeout
+        result = traces.run(
+            [*argv, "bash", "-c", command],
+            [f"{user}@{name}:", command],
+            capture_output=True,
+            text=True,
+            timeout=timeout,
         )
         if check and result.returncode != 0:
             raise LabError(
@@ -319,6 +333,10 @@ class Lab:
     def keeper_pid(self) -> int:
         """PID of the keeper: the process that holds the lab's namespaces (see keeper.py)."""
         return self._keeper.pid
+
+    def _savers(self) -> list[traces.Saver]:
+        hosts = self._machines.items()
+        return [partial(save_host, machine, f"lab-{self._instance}/{name}") for name, machine in hosts]
 
     def _machine(self, name: str) -> Machine:
         return self._machines[name]

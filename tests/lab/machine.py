@@ -307,6 +307,10 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
         search_path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         return [*nsenter, search_path, "HOME=/root", "LANG=C.UTF-8", *argv]
 
+    def beside(self, *argv: str) -> list[str]:
+        """Returns a command line that runs a program of this machine in the host's root folder, even if the host is off."""
+        return within_lab(self._keeper, "env", f"--chdir={self._disk}/root", *argv)
+
     def _write_cgroup(self, control: str, value: str) -> None:
         (self._groups[0] / control).write_text(value)
 

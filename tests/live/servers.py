@@ -34,6 +34,7 @@ from redis.retry import Retry
 
 from redkeep.install import condaforge
 from redkeep.model.engine import Engine
+from tests import traces
 from tests.lab.namespaces import call_in_network
 from tests.ports import free_block
 
@@ -139,6 +140,7 @@ def running(
     run in.
     """
     folder.mkdir(parents=True, exist_ok=True)
+    traces.note_folder(folder)
     port = port or free_port()
     ports = f"port 0\ntls-port {port}" if tls else f"port {port}"
     path = folder / ("sentinel.conf" if sentinel else "server.conf")

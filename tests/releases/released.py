@@ -8,12 +8,14 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from tests import traces
 from tests.cli import CliResult, Redkeep
 from tests.conftest import ROOT
 from tests.lab.namespaces import call_in_network
@@ -87,16 +89,19 @@ class Released(Redkeep):
     def __call__(
         self, *arguments: str, env: Mapping[str, str] | None = None, timeout: float | None = None
     ) -> CliResult:
+        began = time.time()
         with start(self, *arguments, env=env) as process:
             try:
                 stdout, stderr = process.communicate(timeout=timeout or self.timeout)
             finally:
                 process.kill()
+        traces.note_command(["released-redkeep", *arguments], began, process.returncode, stdout, stderr)
         return CliResult(arguments, process.returncode, stdout, stderr)
 
 
 def start(run: Redkeep, *arguments: str, env: Mapping[str, str] | None = None) -> subprocess.Popen[str]:
     """Starts a command of a release or of today's code in the background."""
+    traces.note_redkeep(arguments, run.folder, run.variables(env))
 
     def popen() -> subprocess.Popen[str]:
         return subprocess.Popen(
