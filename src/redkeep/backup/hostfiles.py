@@ -16,6 +16,7 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning import budget
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.units import CURRENT_SYSTEM, HostSystem
 from redkeep.run.health.backuptimes import store_id
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP
@@ -34,7 +35,9 @@ def timer_files(deployment: Session, state: State, host: str) -> tuple[RemoteFil
     if not (deployment.systemd and deployment.spec.backup and deployment.spec.backup.every):
         return ()
     names = list(dict.fromkeys(node.host for node in state.desired.servers))
-    return units(deployment.layout, names.index(host), state.observed.facts[host].memory)
+    facts = state.observed.facts[host]
+    system = HostSystem(facts.versions["systemd"][0]) if "systemd" in facts.versions else CURRENT_SYSTEM
+    return units(deployment.layout, names.index(host), facts.memory, system)
 
 
 def settings_file(deployment: Session, state: State, host: str, owner: Owner, rclone: str) -> RemoteFile:

@@ -7,14 +7,15 @@ import shlex
 from redkeep.hostscripts import LAUNCHER
 from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.units import CURRENT_SYSTEM, HostSystem
 
 _FOLDER = "/etc/systemd/system"
-#: Subcommand of backup/main.sh -> (suffix of the unit's name, systemd schedule).
+#: Subcommand of backup/main.sh -> (suffix of the unit's name, minutes between its runs).
 #: ``due`` runs every five minutes and takes a snapshot if the last one is too old. So a failed backup is retried soon.
 #: ``writes`` backs up new writes every minute. It has its own unit, so that it never waits for a snapshot.
-_TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}
+_TIMERS = {"due": ("backup", 5), "writes": ("backup-writes", 1)}
 #: Seconds between the timers of two hosts. An SFTP server drops logins if too many arrive at once (MaxStartups).
-#: RandomizedDelaySec would need systemd 229, and systemd 219 reads ``*:*`` without a second as every second.
+#: RandomizedDelaySec would need systemd 229.
 _STAGGER_S = 7
 
 
@@ -27,19 +28,20 @@ def script_path(layout: Layout) -> str:
     return layout.backup_script
 
 
-def units(layout: Layout, host_number: int = 0, memory_bytes: int = 0) -> tuple[RemoteFile, ...]:
+def units(
+    layout: Layout, host_number: int = 0, memory_bytes: int = 0, system: HostSystem = CURRENT_SYSTEM
+) -> tuple[RemoteFile, ...]:
     """Returns a service and a timer for each scheduled command. Each host's timers run at another second."""
     files = []
     script = script_path(layout)
-    for command, (suffix, calendar) in _TIMERS.items():
+    for command, (suffix, minutes) in _TIMERS.items():
         second = (host_number * _STAGGER_S + (3 if command == "due" else 0)) % 60
         service = f"""\
 # Written by Redkeep.
 [Unit]
 Description=Backup of {layout.name} (Redkeep)
 After=network-online.target
-ConditionPathExists={script}
-
+{system.scheduled_if_exists(script)}
 [Service]
 Type=oneshot
 ExecStart={LAUNCHER} {script} {command}{" routine" if command == "writes" else ""}
@@ -55,7 +57,7 @@ IOSchedulingClass=idle
 Description=Backups of {layout.name} (Redkeep)
 
 [Timer]
-OnCalendar={calendar}:{second:02}
+{system.schedule(minutes, second)}
 AccuracySec=1
 
 [Install]

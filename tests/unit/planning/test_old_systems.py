@@ -11,7 +11,7 @@ from tests.lab.oldsystem import KNOWN
 
 import redkeep
 from redkeep.backup import timer
-from redkeep.planning.hostfiles import iptables, units
+from redkeep.planning.hostfiles import iptables, units, window
 from redkeep.planning.hostfiles.layout import Layout
 
 LAYOUT = Layout("/var/lib/redkeep/shop", "shop")
@@ -27,7 +27,8 @@ def all_units(system: units.HostSystem) -> list[str]:
         *nodes,
         units.released_unit(nodes[0], LAYOUT.node(6379, sentinel=False), restart_seconds=1),
         *units.keep_units(LAYOUT, system).values(),
-        *(file.content.decode() for file in timer.units(LAYOUT)),
+        *(file.content.decode() for file in timer.units(LAYOUT, system=system)),
+        *window.window_units(LAYOUT, system).values(),
         units.firewall_unit(LAYOUT),
         units.firewall_drop_in(LAYOUT),
         units.firewall_unit(replace(LAYOUT, packet_filter="iptables")),
@@ -50,7 +51,7 @@ def test_systemd_219_knows_every_directive_of_its_units() -> None:
         for section, body in re.findall(r"(?ms)^\[(\w+)\]$(.*?)(?=^\[|\Z)", unit):
             assert set(re.findall(r"(?m)^(\w+)=", body)) - KNOWN[section] == set()
         assert not re.search(
-            r"(?m)^Exec\w+=-?[+!:]|=infinity$|^ProtectSystem=strict|^OnCalendar=\*:\*$", unit
+            r"(?m)^Exec\w+=-?[+!:]|=infinity$|^ProtectSystem=strict|^OnCalendar=(\*:\*|.* UTC)$", unit
         )
     assert "\nw /sys" in units.tmpfiles_file(units.HostSystem(219))
 

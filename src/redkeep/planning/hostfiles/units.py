@@ -15,6 +15,10 @@ FULL_SYSTEMD = 232
 _TMPFILES_WITH_DASH = 240
 #: The first systemd that by default stops a unit when the kernel kills one of its processes, such as a saving child.
 _WITH_OOM_POLICY, _OOM_POLICY = 243, "OOMPolicy=continue\n"
+#: The first systemd that reads ``UTC`` in a timer's calendar (its NEWS, "Changes with 228").
+_WITH_UTC = 228
+#: The monotonic schedule of an older systemd is this much slower than its calendar, so it is usually never due.
+_FALLBACK_DELAY_S = 10
 
 
 class HostSystem(Value):
@@ -33,6 +37,25 @@ class HostSystem(Value):
     def is_old(self) -> bool:
         """Whether the host gets the units for systemd 219, which CentOS 7 has."""
         return self.systemd_version < FULL_SYSTEMD
+
+    def schedule(self, minutes: int, second: int) -> str:
+        """Returns the lines of a timer that elapses at this second, every ``minutes`` minutes.
+
+        A calendar in local time leaves out the hour that repeats when the clocks go back.
+        """
+        # systemd 219 reads a time without a second as every second.
+        calendar = f"OnCalendar=*:{'*' if minutes == 1 else f'0/{minutes}'}:{second:02}"
+        if self.systemd_version >= _WITH_UTC:
+            return f"{calendar} UTC"
+        seconds = minutes * 60 + _FALLBACK_DELAY_S
+        return f"{calendar}\nOnActiveSec={seconds}\nOnUnitActiveSec={seconds}"
+
+    def scheduled_if_exists(self, path: str) -> str:
+        """Returns the condition for the service of a ``schedule``.
+
+        OnUnitActiveSec counts from the service's last start. After a failed condition it would be due without a pause.
+        """
+        return f"ConditionPathExists={path}\n" if self.systemd_version >= _WITH_UTC else ""
 
 
 CURRENT_SYSTEM = HostSystem()
@@ -204,7 +227,7 @@ def keep_units(
 Description=Kept copies of {layout.name} (Redkeep)
 
 [Timer]
-OnCalendar=*:*:30
+{system.schedule(1, 30)}
 AccuracySec=5
 
 [Install]
@@ -218,8 +241,7 @@ WantedBy=timers.target
 # Written by Redkeep.
 [Unit]
 Description=Kept copies of {layout.name} (Redkeep)
-ConditionPathExists={layout.keep}
-{wants}
+{system.scheduled_if_exists(layout.keep)}{wants}
 [Service]
 Type=oneshot
 ExecStart={LAUNCHER} {layout.keep}

@@ -82,19 +82,19 @@ def window_files(
     return [
         RemoteFile(layout.window_script, script("window").encode(), 0o755),
         RemoteFile(layout.window_settings, shell_variables(shared | own).encode(), 0o600),
-        RemoteFile(layout.window_timer_file, _timer(layout).encode(), 0o644),
-        RemoteFile(layout.window_service_file, _service(layout, system).encode(), 0o644),
+        *(RemoteFile(path, text.encode(), 0o644) for path, text in window_units(layout, system).items()),
     ]
 
 
-def _timer(layout: Layout) -> str:
-    return f"""\
+def window_units(layout: Layout, system: HostSystem) -> dict[str, str]:
+    """Returns path -> text. The timer elapses every minute, and the script decides whether the window is open."""
+    timer = f"""\
 # Written by Redkeep.
 [Unit]
 Description=Update window of {layout.name} (Redkeep)
 
 [Timer]
-OnCalendar=*:*:00
+{system.schedule(1, 0)}
 # A turn goes on after its reboot.
 OnBootSec=5
 AccuracySec=1
@@ -102,16 +102,12 @@ AccuracySec=1
 [Install]
 WantedBy=timers.target
 """
-
-
-def _service(layout: Layout, system: HostSystem) -> str:
     quiet = "SyslogLevel=notice\nLogLevelMax=notice\n"
-    return f"""\
+    service = f"""\
 # Written by Redkeep.
 [Unit]
 Description=Update window of {layout.name} (Redkeep)
-ConditionPathExists={layout.window_script}
-
+{system.scheduled_if_exists(layout.window_script)}
 [Service]
 Type=oneshot
 ExecStart={LAUNCHER} {layout.window_script}
@@ -119,6 +115,7 @@ SyslogIdentifier=window
 SuccessExitStatus=SIGTERM
 TimeoutStartSec={"0" if system.is_old else "infinity"}
 {"" if system.is_old else quiet}"""
+    return {layout.window_timer_file: timer, layout.window_service_file: service}
 
 
 def remove_window_script(layout: Layout) -> str:

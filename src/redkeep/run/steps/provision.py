@@ -156,7 +156,7 @@ def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> 
         FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
         KEEP_TIMER=layout.keep_timer,
-        WITH_NEW_SERVICE=bool(replaced & {layout.keep_service_file, *window_units}),
+        WITH_NEW_SERVICE=bool(replaced & {layout.keep_timer_file, layout.keep_service_file, *window_units}),
         STOPPED_TIMERS=[
             *(stopped_timers(spec, host, facts) if facts else []),
             *[layout.window_timer] * (layout.window_timer_file in paths),
