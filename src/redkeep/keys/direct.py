@@ -30,14 +30,16 @@ def describe_servers(deployment: Session, state: State, host: str) -> dict[str, 
     """
     facts, views = state.observed.facts, state.observed.views
     ca = deployment.local_state.read("pki/ca.crt") if state.tls.on else None
-    servers = {}
-    for node in state.desired.all_servers:
+    servers: dict[str, Any] = {}
+    sentinels: dict[str, Any] = {}
+    for node in (*state.desired.all_servers, *state.desired.sentinels):
         if view := views.get(node.name):
             address = node.network.announce if host else node.network.for_clients
-            servers[node.name] = {
+            (sentinels if node.sentinel else servers)[node.name] = {
                 "host": node.host,
                 "address": "" if node.host == host else address,
                 "port": node.port,
+                "announced": [node.announced.host, node.announced.port],
                 "id": view.cluster.my_id if view.cluster else "",
                 "role": view.role,
                 "run_id": view.run_id,
@@ -50,12 +52,13 @@ def describe_servers(deployment: Session, state: State, host: str) -> dict[str, 
         "user": deployment.layout.user,
         "primaries": [node.name for node in primaries_of(state)],
         "servers": servers,
+        "sentinels": sentinels,
     }
 
 
 async def connect_described(description: dict[str, Any], name: str) -> Client:
-    """Opens a connection to one server. The caller must close it."""
-    server = description["servers"][name]
+    """Opens a connection to one server or Sentinel. The caller must close it."""
+    server = description["servers"].get(name) or description["sentinels"][name]
     opener = direct(server["address"], server["port"])
     if not server["address"]:  # this refuses a port on which another user's program listens
         here = LocalHost(sudo=False, server_user=description["user"])
@@ -78,7 +81,9 @@ async def primaries_described(description: dict[str, Any]) -> AsyncIterator[Prim
 
         async def connect(name: str) -> Primary:
             client = await connect_described(description, name)
-            return await read_primary(stack.enter_context(contextlib.closing(client)), name)
+            primary = await read_primary(stack.enter_context(contextlib.closing(client)), name)
+            primary.connect_again = partial(connect, name)
+            return primary
 
         async def connect_peer(node: ClusterNode) -> Primary:
             for name, server in servers.items():

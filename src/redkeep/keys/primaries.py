@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -72,6 +73,8 @@ class Primary:
     allows_scripts: bool = True
     #: whether small values are read in pipelines and not by scripts, which saves processor time but sends more bytes
     pipelined: bool = False
+    #: opens another connection in the same way as this one, if that is possible
+    connect_again: Callable[[], Awaitable[Primary]] | None = None
 
     @property
     def engine(self) -> Engine:
@@ -284,7 +287,9 @@ async def connect_to(
         raise RefusedError(what, where=name, next=tr("write redis:// instead of rediss://"))
     if visit.login == "refused":
         raise _login_error(visit.login_detail, name)
-    return await read_primary(session.client, name)
+    node = await read_primary(session.client, name)
+    node.connect_again = partial(connect_to, stack, visitor, address, tls=tls)
+    return node
 
 
 @contextlib.asynccontextmanager
@@ -308,7 +313,9 @@ async def primaries_of_deployment(deployment: Session, state: State) -> AsyncIte
 
         async def connect(node: DesiredNode) -> Primary:
             client = await deployment.fleet.new_client(node, timeout=_TIMEOUT_SECONDS)
-            return await read_primary(stack.enter_context(contextlib.closing(client)), node.name)
+            primary = await read_primary(stack.enter_context(contextlib.closing(client)), node.name)
+            primary.connect_again = partial(connect, node)
+            return primary
 
         primaries = primaries_of(state)
         if not primaries:

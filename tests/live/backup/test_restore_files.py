@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import threading
@@ -217,6 +218,35 @@ def test_status_advises_no_promotion_while_a_restore_runs_on_the_primarys_host(t
         assert "a restore is running" in text
         assert "redkeep promote" not in text
         assert process.returncode == 0
+
+
+def test_no_sentinel_may_promote_an_empty_replica_while_the_primary_restarts(tmp_path):
+    with deployed(tmp_path, VALKEY, "sentinel", 3) as site:
+        with_ballast(site)
+        until(lambda: sum(sizes_of(site).values()) == 6)
+        server, roles = site.admin(site.port), site.roles()
+        sentinels = [site.admin(port) for port in site.sentinels]
+        backup = site.run("backup", "now", "--json").ok().json["id"]
+        data, process_id = Path(server.config_get("dir")["dir"]), server.info()["process_id"]
+        supervisor = int(Path(f"/proc/{process_id}/stat").read_text().rpartition(")")[2].split()[1])
+        logs = list(data.parents[1].glob("sentinel-*/data/supervisor.log"))
+        command = site.run.argv("restore", backup, "--yes")
+        with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
+            until((data / "restore.staged").exists, seconds=120)
+            os.kill(supervisor, signal.SIGSTOP)
+            try:
+                until(lambda: "bye bye" in (data / "server.log").read_text(), seconds=120)
+                read = [
+                    entry["slave-priority"] for each in sentinels for entry in each.sentinel_slaves(site.name)
+                ]
+                until(
+                    lambda: any(re.search("no-good-slave|selected-slave", f.read_text()) for f in logs),
+                    seconds=60,
+                )
+            finally:
+                os.kill(supervisor, signal.SIGCONT)
+        assert (read, process.returncode, site.roles()) == ([0] * 6, 0, roles)
+        assert site.client().get("marker") == b"backed up"
 
 
 def test_a_small_server_that_was_almost_full_accepts_writes_after_a_restore(tmp_path):

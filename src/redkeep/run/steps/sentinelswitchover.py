@@ -36,6 +36,7 @@ from redkeep.planning.provision import is_displaced
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.blockedreaders import closing_commands
 from redkeep.run.context import Context, reports_primary, role_of
+from redkeep.run.sentinelreadings import READING_SECONDS, Entries, replica_entries, wait_for_readings
 from redkeep.run.steps.abortedfailover import AbortedFailover, SwitchoverUndone
 from redkeep.run.steps.formeraddresses import forget_former_addresses
 from redkeep.run.steps.replicapriority import BEST_PRIORITY, has_rivals, prefer_replica
@@ -61,8 +62,6 @@ COMMAND_EXPIRY = 20
 IDLE_LIMIT = 60.0
 #: Seconds to wait until new Sentinels know the others.
 _DISCOVERY_LIMIT = 10.0
-#: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
-PROMOTABLE_LIMIT = 25.0
 #: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. The Sentinel
 #: promotes the replica about 210 ms after the start (three timer ticks of 52 to 100 ms). It notices the promotion with
 #: its next INFO, which is due 1000 ms after the last one. With this value, both happen in the same tick.
@@ -194,7 +193,8 @@ async def _align_with_info(
     deadline = time.monotonic() + ALIGN_LIMIT
     while time.monotonic() < deadline:
         begun = time.monotonic()
-        entry = await _replica_entry(context, leader, new)
+        entries = await replica_entries(partial(context.fleet.call, leader), context.spec.name)
+        entry = _entry_of(context, entries, new)
         round_trip_ms = (time.monotonic() - begun) * 1000
         info_age_ms = int((entry or {}).get("info-refresh", "0"))
         wait_ms = INFO_AGE_MS - info_age_ms - round_trip_ms * ROUND_TRIPS - demotion_seconds * 1000
@@ -300,9 +300,8 @@ async def _primary_flags(context: Context, sentinel: DesiredNode) -> str:
 async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: DesiredNode) -> None:
     """Waits until the Sentinel sees the candidate as up, connected to the primary, and with the best priority."""
 
-    async def ready() -> bool:
-        entries = await _replica_entries(context, sentinel)
-        candidate = await _replica_entry(context, sentinel, new)
+    def ready(entries: Entries) -> bool:
+        candidate = _entry_of(context, entries, new)
         if candidate is None or not _is_promotable(candidate):
             return False
         if has_rivals(context) and candidate["slave-priority"] != BEST_PRIORITY:
@@ -310,11 +309,11 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
         rivals = [e for e in entries if e["name"] != candidate["name"] and _is_promotable(e)]
         return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
-    if not await wait_for(
+    if not await wait_for_readings(
         tr("{sentinel} to accept {node} as the candidate", sentinel=sentinel.name, node=new.name),
+        partial(context.fleet.call, sentinel),
+        context.spec.name,
         ready,
-        stalled_after=PROMOTABLE_LIMIT,
-        poll=0.05,
     ):
         raise _refused(
             new,
@@ -326,14 +325,7 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
         )
 
 
-async def _replica_entries(context: Context, sentinel: DesiredNode) -> list[dict[str, str]]:
-    reply = await context.fleet.call(sentinel, "SENTINEL", "SLAVES", context.spec.name)
-    assert isinstance(reply, list)
-    return list(map(replies.flat_map, reply))
-
-
-async def _replica_entry(context: Context, sentinel: DesiredNode, node: DesiredNode) -> dict[str, str] | None:
-    entries = await _replica_entries(context, sentinel)
+def _entry_of(context: Context, entries: Entries, node: DesiredNode) -> dict[str, str] | None:
     return next((e for e in entries if context.desired.at(Address(e["ip"], int(e["port"]))) == node), None)
 
 
@@ -397,7 +389,7 @@ async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode)
         links[:] = [(node, state) for node, state in zip(others, states, strict=True) if state]
         return all(state == "connected" for _, state in links)
 
-    if not await wait_for(tr("the replicas to connect"), linked, stalled_after=PROMOTABLE_LIMIT, poll=0.05):
+    if not await wait_for(tr("the replicas to connect"), linked, stalled_after=READING_SECONDS, poll=0.05):
         names = ", ".join(node.name for node, state in links if state != "connected")
         raise _refused(
             old,

@@ -13,7 +13,7 @@ from typing import Any
 from redkeep.backup.expired import KeyCounts
 from redkeep.backup.restore.fill.files import START_SECONDS, Connect, StagedFile, again_advice, remove_files
 from redkeep.backup.restore.fill.sources import Sources
-from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
+from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyError, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.keys.direct import connect_described, primaries_described
 from redkeep.keys.memoryguard import available_memory
@@ -23,8 +23,11 @@ from redkeep.model.events import Emit, Note
 from redkeep.planning.budget import load_needs
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.placing.placement import port_of
+from redkeep.run.sentinelreadings import Entries, wait_for_readings
 from redkeep.run.waiting import Pending, wait_for, wait_or_fail
+from redkeep.tasks import raise_first_error
 from redkeep.wire import replies
+from redkeep.wire.client import Arg, Reply
 
 #: Whether it is a Cluster -> the setting that keeps a replica from being promoted, its value for that, and its default.
 HOLDS = {True: ("cluster-replica-no-failover", "yes", "no"), False: ("replica-priority", "0", "100")}
@@ -116,6 +119,35 @@ class Loading:
                 poll=_POLL_SECONDS,
             )
         await self._note_replicas()
+        waits = map(self._wait_for_sentinel, self._request["servers"]["sentinels"] if self._replicas else ())
+        raise_first_error(await asyncio.gather(*waits, return_exceptions=True))
+
+    async def _wait_for_sentinel(self, sentinel: str) -> None:
+        """Until it has read the priority 0, it would promote an empty replica while the primary restarts."""
+        replicas = [self._servers[name] for name in self._replicas]
+
+        async def call(*command: Arg) -> Reply:
+            try:
+                async with await self._connect(sentinel)() as client:
+                    return await client.call(*command)
+            except NodeUnreachable as error:
+                if error.kind != "no-listener":
+                    raise
+                return []  # when it starts again, it promotes no replica before it has read it
+
+        def are_held(entries: Entries) -> bool:
+            return all(
+                entry["slave-priority"] == "0" or "s_down" in entry["flags"].split(",")
+                for entry in entries
+                for each in replicas
+                if entry["runid"] == each["run_id"] or [entry["ip"], int(entry["port"])] == each["announced"]
+            )
+
+        what = tr("{sentinel} to see that no replica may be promoted", sentinel=sentinel)
+        answer = await wait_for_readings(what, call, self._layout.name, are_held)
+        if isinstance(answer, Pending):
+            text = tr("the primary was not restarted, because a Sentinel might promote an empty replica")
+            raise EngineError(answer.explain(text), where=sentinel, next=again_advice())
 
     async def load(self) -> list[str]:
         """Returns the new run IDs of this host's primaries."""
@@ -192,9 +224,13 @@ async def _held(connect: Connect) -> AsyncIterator[None]:
                 await client.all([("CONFIG", "SET", *setting) for setting in before.items()])
 
 
-async def _is_empty(connect: Connect) -> bool:
+async def _is_empty(connect: Connect) -> bool | Pending:
+    """A replica that is behind gets the deletion only after the earlier writes."""
     async with await connect() as client:
-        return not replies.info(await client.call("INFO", "keyspace"))
+        keyspace, replication = map(
+            replies.info, await client.all([("INFO", "keyspace"), ("INFO", "replication")])
+        )
+    return not keyspace or Pending(progress=(int(replication.get("slave_repl_offset", 0)) >> 10,))
 
 
 async def _has_synchronized_through_file(connect: Connect) -> bool:
