@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -12,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import LockedError
+from redkeep.hosts.base import RunningCommand
 from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
 from redkeep.model.lockholder import window_line
 from redkeep.state import lock
+from redkeep.state.heartbeat import beating
 from redkeep.state.lock import locked
 
 pytestmark = pytest.mark.live
@@ -66,7 +69,30 @@ async def test_lost_lock_cancels_the_work(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.1)
     with pytest.raises(LockedError) as lost:
         await _work_and_lose_lock(tmp_path)
-    assert "lock was lost" in lost.value.what
+    assert ("lock was lost" in lost.value.what, lost.value.where) == (True, "local")
+
+
+@pytest.mark.quick
+async def test_heartbeats_go_on_while_the_event_loop_is_blocked() -> None:
+    reader, writer = socket.socketpair()
+    reader.settimeout(60)
+    with reader, writer, beating(lambda: writer.sendall(b"."), 0.05):
+        assert [reader.recv(1) for _ in range(3)] == [b"."] * 3
+
+
+async def test_the_first_host_gets_heartbeats_while_another_is_slow(tmp_path, monkeypatch):
+    has_beaten = asyncio.Event()
+
+    class Slow(LocalHost):
+        async def start(self, script):
+            await has_beaten.wait()
+            return await super().start(script)
+
+    monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.05)
+    monkeypatch.setattr(RunningCommand, "offer", lambda *_: not has_beaten.set())
+    hosts = [(LocalHost("a"), f"{tmp_path}/a"), (Slow("b"), f"{tmp_path}/b")]
+    async with asyncio.timeout(60), locked(hosts, purpose="apply"):
+        assert has_beaten.is_set()
 
 
 async def _work_and_lose_lock(folder: Path) -> None:

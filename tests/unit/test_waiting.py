@@ -34,7 +34,7 @@ MAY_SLEEP = {
     "repeats a failed request a few times": "backup/choosing hosts/ssh keys/primaries observe/visits watch/notify",
     "has no operator to speak to, and has a time limit": """watch/hosts/deliver watch/window/reports
         watch/window/round watch/window/turn""",
-    "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team state/lock watch/window/board",
+    "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team watch/window/board",
     "has no event loop, and has a time limit": "rescue/databases/server run/jobs/worker",
 }
 

@@ -80,6 +80,14 @@ class RunningCommand:
         self._process.stdin.write(data)
         await self._process.stdin.drain()
 
+    def offer(self, data: bytes) -> bool:
+        """Like ``send``, but does not wait for a slow link. Returns false if the command has ended."""
+        with suppress(OSError):
+            if self.alive:
+                self._process.stdin.write(data)
+                return True
+        return False
+
     @property
     def streams(self) -> tuple[Any, Any]:
         """The command's stdout and stdin, which work like asyncio's ``StreamReader`` and ``StreamWriter``."""

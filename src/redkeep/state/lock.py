@@ -16,7 +16,7 @@ import shlex
 import socket
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextvars import ContextVar
-from itertools import islice
+from itertools import islice, starmap
 
 from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
@@ -29,9 +29,12 @@ from redkeep.model.lockholder import LockHolder, operator_line
 from redkeep.model.sizes import duration
 from redkeep.model.topology import Observed
 from redkeep.planning.window.turns import TURN_SECONDS
+from redkeep.state.heartbeat import beating
 from redkeep.tasks import in_background, raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
+#: Only a host whose disk hangs needs this long. SSH notices a dead host much earlier.
+_ANSWER_SECONDS = 120.0
 #: The holder, and the session on each host, of the lock that this task holds.
 _HELD: ContextVar[tuple[str, dict[str, RunningCommand]]] = ContextVar("held")
 
@@ -46,38 +49,39 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str, holder: str
     holder = holder or operator_line(user_name(), socket.gethostname(), purpose)
     sessions: dict[str, RunningCommand] = {}
     _HELD.set((holder, sessions))
-    heartbeat: asyncio.Task[None] | None = None
+    worker = asyncio.current_task()
     listeners: list[asyncio.Task[bool]] = []
+    lost: list[str] = []
+
+    async def acquire(host: Host, base: str) -> None:
+        sessions[host.name] = await _acquire(host, base, holder)
+
+    def send_heartbeats() -> None:
+        ended = [name for name, session in list(sessions.items()) if not session.offer(b"\n")]
+        if ended and not lost and worker is not None:
+            lost.extend(ended)
+            worker.cancel()
+
     try:
-        for group in (hosts[:1], hosts[1:]):
-            results = await asyncio.gather(
-                *(_acquire(host, base, holder) for host, base in group), return_exceptions=True
-            )
-            sessions |= {
-                h.name: s
-                for (h, _), s in zip(group, results, strict=True)
-                if not isinstance(s, BaseException)
-            }
-            raise_first_error(results)
-        heartbeat = asyncio.create_task(_heartbeat(sessions.values(), asyncio.current_task()))
-        if purpose == "backup":
-            listeners = [
-                asyncio.create_task(_gives_way(s, asyncio.current_task())) for s in sessions.values()
-            ]
-        yield
+        with beating(send_heartbeats, _HEARTBEAT_SECONDS):  # the first host must not wait for a slow one
+            for group in (hosts[:1], hosts[1:]):
+                raise_first_error(await asyncio.gather(*starmap(acquire, group), return_exceptions=True))
+            if purpose == "backup":
+                listeners = [asyncio.create_task(_gives_way(s, worker)) for s in sessions.values()]
+            yield
     except asyncio.CancelledError:
         for name, listener in zip(sessions, listeners, strict=False):
             if listener.done() and not listener.cancelled() and listener.result():
                 raise gave_way_error(name) from None
-        if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
+        if not lost:
             raise
         raise LockedError(
             tr("the lock was lost: a host restarted, or there was no connection to it for 30 seconds"),
-            where=", ".join(name for name, s in sessions.items() if not s.alive),
+            where=", ".join(lost),
             next=tr("run the same command again; another operator might have started a command meanwhile"),
         ) from None
     finally:
-        for task in filter(None, [heartbeat, *listeners]):
+        for task in listeners:
             task.cancel()
         await asyncio.gather(*(s.close() for s in sessions.values()), return_exceptions=True)
 
@@ -173,7 +177,7 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
         STOPS_BACKUPS=LockHolder.read(holder).kind == "restore",
     )
     session = await host.start(f"bash -c {shlex.quote(script)}")
-    line = (await session.line(timeout=20.0)).strip()
+    line = (await session.line(timeout=_ANSWER_SECONDS)).strip()
     if line == "locked":
         return session
     await session.close()
@@ -193,16 +197,3 @@ async def _gives_way(session: RunningCommand, worker: asyncio.Task[None] | None)
     if worker is not None and not worker.cancelling():
         worker.cancel()
     return True
-
-
-async def _heartbeat(sessions: Collection[RunningCommand], worker: asyncio.Task[None] | None) -> None:
-    """Keeps the lock alive. Cancels ``worker`` if the lock is lost, for example after a network outage."""
-    try:
-        while all(session.alive for session in sessions):
-            for session in list(sessions):
-                await session.send(b"\n")
-            await asyncio.sleep(_HEARTBEAT_SECONDS)
-    except OSError:
-        pass
-    if worker is not None:
-        worker.cancel()

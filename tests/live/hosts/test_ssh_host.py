@@ -23,6 +23,7 @@ from redkeep.hosts.ssh import SshHost
 from redkeep.install import installers
 from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
+from redkeep.state import lock
 from redkeep.wire.client import Client
 from tests.live.servers import available, free_port, running
 from tests.live.sshd import Sshd, fingerprint, keygen
@@ -527,3 +528,24 @@ async def test_commands_wait_for_each_other_if_sshd_allows_few(operator, sshd, l
     async with operator.host(login) as host:
         results = await asyncio.gather(*(host.run(f"sleep 1; echo {n}") for n in range(limit + 3)))
     assert [int(result.stdout) for result in results] == [*range(limit + 3)]
+
+
+@pytest.mark.parametrize("work", ["computes", "blocks"])
+async def test_the_lock_outlasts_a_busy_event_loop(
+    work: str, operator: Operator, login: str, tmp_path: Path
+) -> None:
+    """A host releases the lock after 30 seconds without a heartbeat."""
+
+    def is_locked_after_work() -> bool:
+        end = time.monotonic() + 33
+        if work == "blocks":
+            subprocess.run(["sleep", "33"], check=True)
+        while time.monotonic() < end:
+            sum(range(1000))
+        return (
+            subprocess.run(["flock", "-n", tmp_path / "operator.lock", "true"], check=False).returncode == 1
+        )
+
+    async with operator.host(login) as host, lock.locked([(host, str(tmp_path))], purpose="apply"):
+        assert is_locked_after_work()
+        assert (await host.run("echo still connected")).stdout == "still connected\n"

@@ -1,5 +1,6 @@
 """Which of the hosts' records counts, when a change counts as stored, and when a promotion is outdated."""
 
+import asyncio
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
@@ -8,6 +9,7 @@ import pytest
 from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import DamagedRecord, HostError, LockedError
+from redkeep.hosts.base import RunningCommand
 from redkeep.model.lockholder import operator_line
 from redkeep.state import lock, promotion
 from redkeep.state.hostrecords import HostRecords, StoredRequests, read_host_records
@@ -152,10 +154,15 @@ async def test_a_change_needs_the_lock_of_every_host(answers, purpose, asked, ru
     assert hosts[0].start.call_args.args[0].endswith(f"stops={purpose == 'restore'}")
 
 
-@pytest.mark.parametrize("error", [None, OSError()])
-async def test_a_lost_lock_cancels_the_change(error):
-    worker = Mock()
-    await lock._heartbeat(
-        [Stub(alive=True, send=AsyncMock(side_effect=error)), Stub(alive=bool(error))], worker
-    )
-    worker.cancel.assert_called_once()
+@pytest.mark.parametrize(("status", "error"), [(0, None), (None, BrokenPipeError())])
+async def test_a_lost_lock_cancels_the_change_and_names_its_host(status, error, monkeypatch):
+    """A lost SSH session has no exit status."""
+    processes = {"a": Mock(returncode=None), "b": Mock(returncode=status)}
+    processes["b"].stdin.write.side_effect = error
+    monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.01)
+    monkeypatch.setattr(lock, "_acquire", AsyncMock(side_effect=map(RunningCommand, processes.values())))
+    monkeypatch.setattr(RunningCommand, "close", AsyncMock())
+    with pytest.raises(LockedError) as lost:
+        async with lock.locked([(Stub(name=name), "/base") for name in processes], purpose="apply"):
+            await asyncio.sleep(60)
+    assert lost.value.where == "b"
