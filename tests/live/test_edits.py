@@ -170,7 +170,7 @@ def test_settings_that_stop_writes_are_taken_back(sentinel):
     text += "busy-reply-threshold: 99}\n"
     with Traffic({"app": sentinel.client}) as traffic:
         _, where, _ = edit(sentinel, text).error(1, "taken back", "OOM", "evicted meanwhile: 1500")
-    assert "redkeep.yaml:8: maxmemory" in where.split(", ")  # on a busy machine, the search for it ends early
+    assert where == "redkeep.yaml:8: maxmemory"
     assert traffic.lost(sentinel.client()) == []
     assert settings(sentinel) == before
     assert edit(sentinel, "").ok().json["steps"] == []

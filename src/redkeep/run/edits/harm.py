@@ -45,14 +45,19 @@ class Harm(EngineError):
 
 async def client_error(fleet: Fleet, node: DesiredNode) -> str:
     """Returns what a new client is told, if the server refuses it or its write."""
+    error = await client_failure(fleet, node)
+    return error.what.rstrip(".") if error else ""
+
+
+async def client_failure(fleet: Fleet, node: DesiredNode) -> WireError | None:
     try:
         async with await fleet.new_client(node) as client:
             view = await observe(client)
             if view.role == "primary":
                 await try_write(client, view)
     except WireError as error:
-        return "" if isinstance(error, ReplyError) and error.code in _OTHER_CAUSES else error.what.rstrip(".")
-    return ""
+        return None if isinstance(error, ReplyError) and error.code in _OTHER_CAUSES else error
+    return None
 
 
 async def lasting_error(fleet: Fleet, node: DesiredNode) -> str:

@@ -7,7 +7,7 @@ previous deployment file brings them back.
 from __future__ import annotations
 
 import asyncio
-import time
+import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -28,13 +28,20 @@ from redkeep.planning.hostfiles.managedconf import saved_settings, server_file
 from redkeep.planning.upgrade import awaits_engine
 from redkeep.run.context import Context
 from redkeep.run.edits.checks import lines_of
-from redkeep.run.edits.harm import GRACE_SECONDS, Harm, client_error, end_of_evictions, lasting_error
+from redkeep.run.edits.harm import (
+    GRACE_SECONDS,
+    Harm,
+    client_error,
+    client_failure,
+    end_of_evictions,
+    lasting_error,
+)
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session
 from redkeep.run.stagehooks import around_stage
 
-#: Seconds for which writes may go on failing while settings are taken back one by one, to find the wrong one.
-_SEARCH_SECONDS = 0.7
+#: Writes go on failing during the search for the wrong setting. So more settings than this are taken back in groups.
+_SEARCH_STEPS = 6
 
 
 class TakeBack:
@@ -140,18 +147,17 @@ class TakeBack:
         )
 
     async def _find_cause(self, node: DesiredNode) -> list[str]:
-        names, deadline = list(self._previous.get(node.name, ())), time.monotonic() + _SEARCH_SECONDS
-
-        async def works() -> bool:
-            return not await asyncio.wait_for(client_error(self._fleet, node), deadline - time.monotonic())
-
-        with suppress(TimeoutError):
-            if len(names) < 2 or await works():  # then no client can tell
-                return names
-            for name in names:
-                await self._set(node, [name])
-                if await works():
-                    return [name]
+        """Takes settings back until the server works. The search goes on only while the server answers."""
+        names = list(self._previous.get(node.name, ()))
+        if len(names) < 2 or not (failure := await client_failure(self._fleet, node)):
+            return names  # no client can tell
+        size = math.ceil(len(names) / _SEARCH_STEPS)
+        for start in range(0, len(names), size):
+            if failure.kind == "timeout":
+                break
+            await self._set(node, group := names[start : start + size])
+            if not (failure := await client_failure(self._fleet, node)):
+                return group
         return names
 
     async def _set(self, node: DesiredNode, names: Sequence[str]) -> None:
