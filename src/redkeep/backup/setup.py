@@ -41,8 +41,8 @@ from redkeep.usecases.apply.services import Outcome, Secret, Service
 
 #: The start of a problem that ``apply`` has recorded, and that a later ``apply`` can end.
 _SET_UP = "during apply: "
-#: A host that needs longer to store a small file cannot reach the store. The next host does not wait for it.
-_TURN_S = 15.0
+#: After this time, a host that waits for its turn reads the store meanwhile. If that fails, it needs no turn.
+_READ_AFTER_S = 5.0
 #: How rclone says that it is not let in.
 _NO_ACCESS = f"StatusCode: 40[137]|{NO_CONNECTION}"
 
@@ -169,23 +169,27 @@ async def _try_store(
     section, names = applied_settings(deployment), server_hosts(state)
     failures = {}
 
-    async def try_from(name: str) -> None:
+    async def try_from(name: str, earlier: list[asyncio.Task[None]]) -> None:
+        script = as_timer(deployment, name)
         try:
             if name == names[0]:
                 catalog = replace(await reading, me=owner)
                 for text in owner_notices(catalog, section.every, time.time()):
                     emit(Note(text))
                 _warn_of_modules(catalog, state, emit)
-            await as_timer(deployment, name).run("announce")
+            elif earlier and (await asyncio.wait(earlier, timeout=_READ_AFTER_S))[1]:
+                await script.run("owners")  # so the hosts find an unreachable store at the same time
+            if earlier:
+                await asyncio.wait(earlier)
+            await script.run("announce")
         except RedkeepError as error:
             failures[name] = error
 
     # One after the other: rclone reads a file's size and hash back, and deletes it if another host has just replaced it.
     async with contextlib.AsyncExitStack() as stack:
-        tries = []
+        tries: list[asyncio.Task[None]] = []
         for name in reversed(names):  # the first host is still reading
-            tries += await stack.enter_async_context(in_background(try_from(name)))
-            await asyncio.wait(tries[-1:], timeout=_TURN_S)
+            tries += await stack.enter_async_context(in_background(try_from(name, tries.copy())))
         await asyncio.gather(*tries)
     return {name: failures[name] for name in names if name in failures}
 

@@ -1,33 +1,47 @@
 """Each host proves the store with the same file. rclone deletes a file that another host replaces during its upload."""
 
 import asyncio
+from functools import partial
 from types import SimpleNamespace
-
-import pytest
 
 from redkeep.backup import setup
 from redkeep.errors import RedkeepError
 
 
-@pytest.mark.parametrize("to", ["s3:https://example.com/bucket", "/mnt/backups"])
-async def test_hosts_write_in_turn_and_none_waits_for_one_that_hangs(monkeypatch, to):
-    events, others_are_done = [], asyncio.Event()
-
-    async def announce(host):
-        if host == "d":
-            await others_are_done.wait()
-            raise RedkeepError("dial tcp: i/o timeout")
-        events.append(host)
-        await asyncio.sleep(0)
-        events.append(host)
-
+async def failures(monkeypatch, run):
     async def read():
-        others_are_done.set()
         raise RedkeepError("no list")
 
-    monkeypatch.setattr(setup, "_TURN_S", 0.1)
+    monkeypatch.setattr(setup, "_READ_AFTER_S", 0.01)
     monkeypatch.setattr(setup, "server_hosts", lambda _: list("abcd"))
-    monkeypatch.setattr(setup, "applied_settings", lambda _: SimpleNamespace(to=to))
-    monkeypatch.setattr(setup, "as_timer", lambda _, host: SimpleNamespace(run=lambda _: announce(host)))
-    assert list(await setup._try_store(None, None, read(), None, print)) == ["a", "d"]
-    assert events == list("ccbb")
+    monkeypatch.setattr(setup, "applied_settings", lambda _: None)
+    monkeypatch.setattr(setup, "as_timer", lambda _, host: SimpleNamespace(run=partial(run, host)))
+    async with asyncio.timeout(60):
+        return list(await setup._try_store(None, None, read(), None, print))
+
+
+async def test_a_slow_host_keeps_its_turn(monkeypatch):
+    writes, readers = [], asyncio.Barrier(3)
+
+    async def run(host, command):
+        if command == "owners":
+            await readers.wait()
+            return
+        writes.append(host)
+        if host == "d":
+            await readers.wait()
+        await asyncio.sleep(0.05)
+        writes.append(host)
+
+    assert await failures(monkeypatch, run) == ["a"]
+    assert writes == list("ddccbb")
+
+
+async def test_hosts_find_an_unreachable_store_at_the_same_time(monkeypatch):
+    waiting = asyncio.Barrier(3)
+
+    async def run(host, command):
+        await waiting.wait()
+        raise RedkeepError("dial tcp: i/o timeout")
+
+    assert await failures(monkeypatch, run) == list("abcd")
