@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 
-from redkeep.errors import ReplyError
+from redkeep.errors import RefusedError, ReplyError, WireError
 from redkeep.keys.flushing import flush_all
 from redkeep.keys.primaries import (
     Primaries,
@@ -62,6 +62,23 @@ async def name_connections(primaries: Primaries) -> None:
         await node.client.pipeline([("CLIENT", "SETNAME", MIGRATE_CLIENT)])
 
 
+async def reopen_closed(node: Primary) -> None:
+    """Connects again if the server has closed an idle connection, which no ping prevents while this computer stalls.
+
+    What the command has learned holds only for the same process. With any other, the connection stays closed, and the
+    next command reports that.
+    """
+    run_id = node.info.get("run_id")
+    if not run_id or node.connect_again is None or await node.client.is_usable():
+        return
+    with contextlib.suppress(WireError, RefusedError):
+        fresh = await node.connect_again()
+        if fresh.info.get("run_id") == run_id:
+            await name_connections(Primaries(node.name, [fresh]))
+            await fresh.client.all([("SELECT", node.database)] if node.database else [])
+            node.client = fresh.client
+
+
 @contextlib.asynccontextmanager
 async def kept_alive(sides: Callable[[], Iterable[Primaries]]) -> AsyncIterator[None]:
     """Keeps the connections in use while the block runs: a server with a ``timeout`` closes idle ones."""
@@ -85,5 +102,6 @@ async def kept_alive(sides: Callable[[], Iterable[Primaries]]) -> AsyncIterator[
     else:
         ended.set()
         await pinging  # cancelling a command would close its connection
+        await asyncio.gather(*(reopen_closed(node) for side in sides() for node in side.nodes))
     finally:
         pinging.cancel()

@@ -7,6 +7,7 @@ from dataclasses import replace
 from redkeep.errors import RefusedError, WireError
 from redkeep.keys.primaries import LoginError, Primaries
 from redkeep.messages import tr
+from redkeep.migrate.control import reopen_closed
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
@@ -17,6 +18,12 @@ from redkeep.run.migration.storing import stored_migration
 
 async def observe(sides: OldSide, *, stale: bool = True) -> Facts:
     """Without ``stale``, the views of the deployment's servers in ``sides.state`` are current."""
+    new = sides.new_primaries.nodes if isinstance(sides, Sides) else []
+    for node in (*sides.old_primaries.nodes, *new):
+        if (
+            not node.client.closed
+        ):  # no command has failed on it, but it may have been idle during the last step
+            await reopen_closed(node)
     old = await _old_view(sides)
     if isinstance(sides, Sides):
         if stale:

@@ -9,6 +9,7 @@ import contextlib
 import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Literal
 
 from redkeep.hosts.base import Host
@@ -17,9 +18,9 @@ from redkeep.hostscripts import script
 from redkeep.keys.primaries import (
     Primaries,
     Primary,
-    primaries_of_client,
     primaries_of_deployment,
     primaries_of_file,
+    read_primary,
 )
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -239,9 +240,14 @@ class Sides(OldSide):
         return self.new_node.host in self.state.observed.facts
 
     async def connect_new(self) -> None:
-        client = await self.deployment.fleet.new_client(self.new_node, timeout=60.0)
+        self.new_primaries = Primaries(self.new_node.name, [await self._connect(self.new_node)])
+        await name_connections(self.new_primaries)
+
+    async def _connect(self, node: DesiredNode) -> Primary:
+        client = await self.deployment.fleet.new_client(node, timeout=60.0)
         self.stack.callback(client.close)
         if self.into_cluster:
             await client.call("READONLY")  # allows reads from a replica
-        self.new_primaries = await primaries_of_client(self.new_node.name, client)
-        await name_connections(self.new_primaries)
+        primary = await read_primary(client, node.name)
+        primary.connect_again = partial(self._connect, node)
+        return primary

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import signal
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -268,6 +269,29 @@ def test_slow_answer_outlasts_the_timeout_for_idle_clients(empty: Site, config: 
                 assert screen.finish() == 0, screen.text
         finally:
             empty.admin(empty.port).config_set("timeout", 0)
+
+
+@pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
+def test_stalled_command_outlasts_the_timeout_for_idle_clients(
+    empty: Site, config: str, tmp_path: Path
+) -> None:
+    """On a busy computer, the pings come too late."""
+    with running(OLD, tmp_path, f"{NO_DELAY}{config}") as old:
+        fill(old)
+        migrate(empty, f"127.0.0.1:{old.port}")
+        with at_terminal(empty.run, "migrate", "--cut-over") as screen:
+            screen.expect("yes/no")
+            screen.process.send_signal(signal.SIGSTOP)
+            try:
+                old.client().config_set("timeout", 2)
+                idle = old.client(client_name="idle")
+                idle.ping()
+                until(lambda: all(c["name"] != "idle" for c in old.client().client_list()), seconds=30)
+                old.client().config_set("timeout", 0)
+            finally:
+                screen.process.send_signal(signal.SIGCONT)
+            screen.press("yes\n")
+            assert screen.finish() == 0, screen.text
 
 
 def test_printed_commands_name_the_deployment_file(empty: Site, tmp_path: Path) -> None:

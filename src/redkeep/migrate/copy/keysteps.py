@@ -11,11 +11,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from redkeep.errors import NodeUnreachable
 from redkeep.keys.comparing import CompareResult, Difference, compare
 from redkeep.keys.fitting import require_storable
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.saving import save_snapshots
+from redkeep.messages import tr
 from redkeep.migrate.checks.marks import take_mark
+from redkeep.migrate.control import reopen_closed
 from redkeep.migrate.copy.changes import MissedChanges
 from redkeep.migrate.copy.lastcopy import copy_until_quiet
 from redkeep.migrate.copy.mirror import Connect, Mirror, open_mirror
@@ -79,10 +82,20 @@ class KeySteps:
         return self._opened
 
     async def _stop_following(self) -> None:
+        """A server may have closed an idle connection since the last step. A round that met this has lost its keys."""
+        mirror, failure = await self._mirror(), None
         try:
             await self.following.aclose()
-        except MissedChanges as missed:
-            await (await self._mirror()).give_up(missed)
+        except (MissedChanges, NodeUnreachable) as error:
+            failure = error
+        for node in (*mirror.source.nodes, *mirror.target.nodes):
+            await reopen_closed(node)
+            if node.client.closed and isinstance(failure, NodeUnreachable):
+                raise failure
+        if isinstance(failure, NodeUnreachable):
+            failure = MissedChanges(tr("the connection to {node} was lost", node=failure.where))
+        if failure:
+            await mirror.give_up(failure)
 
     async def first_copy(self) -> Json:
         """Like ``copy``, and then lets the new servers save the keys."""
