@@ -104,5 +104,5 @@ def shell_sizes() -> dict[str, int]:
 
 
 def load_needs(data: int) -> int:
-    """The available memory that a temporary server needs. ``has_memory_for`` in backup/common.sh is the same rule."""
+    """The available memory that a temporary server needs. ``has_memory_for`` in backup/reserve.sh is the same rule."""
     return data * LOAD_PERCENT // 100 + TOOLS_BYTES

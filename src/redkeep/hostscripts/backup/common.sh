@@ -173,11 +173,6 @@ has_python() { [ "$("${PYTHON:-false}" -IS -c 'import hashlib, zlib; print(1)' 2
 pack() { if has_python; then "$PYTHON" -IS "$BASE/bin/packing.py" pack "$1"; else tee_sha256 "$1" | gzip -1; fi; }
 unpack() { if has_python; then "$PYTHON" -IS "$BASE/bin/packing.py" unpack "$1"; else gzip -dc | tee_sha256 "$1"; fi; }
 
-# has_memory_for MIB: whether a temporary server can load that much. hosts.py takes both numbers from planning/budget.py.
-has_memory_for() {
-    [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((($1 * ${LOAD_PERCENT:-125} / 100 + ${LOAD_SPARE_MIB:-0}) << 10)) ]
-}
-
 # run_checker rdb|aof [FILE]: lets the engine's own checker read the file, or standard input. The server is that checker if
 # its name says so.
 run_checker() {

@@ -50,6 +50,7 @@ umask 077
 #include backup/modules.sh
 #include backup/running.sh
 #include backup/memoryguard.sh
+#include backup/reserve.sh
 #include backup/missed.sh
 #include backup/owner.sh
 #include backup/receipts.sh
@@ -107,7 +108,7 @@ TMPDIR=$(folder_with_room)
 export TMPDIR
 TEMP=$(mktemp -d) || exit
 SERVER_PID='' WORK='' STAGE='' UNFINISHED=''
-trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP" "$BASE/backup/running-$$"' EXIT
+trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP" "$BASE/backup/running-$$" "$BASE/backup/loading-$$"-*' EXIT
 trap 'exit 130' HUP INT TERM
 
 case ${1-} in # a copy of a host stores nothing (gate/address.sh)

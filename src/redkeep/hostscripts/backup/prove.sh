@@ -141,7 +141,7 @@ load_keys() {
             *'RDB memory usage when created '*) # logged before the keys are loaded
                 used=${line##*created }
                 used=${used%%.*}
-                if is_number "$used" && ! has_memory_for "$used"; then
+                if is_number "$used" && ! reserve_memory "$used" $SERVER_PID; then
                     touch "$TEMP/no-memory"
                     break
                 fi

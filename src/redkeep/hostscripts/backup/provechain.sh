@@ -19,7 +19,7 @@ prove_chain() {
     modules=$(cat "$BASE/backup/chain-$1/modules" 2>/dev/null) lines=$(temporary_modules "$BASE/$1")
     next=$(base_time "$ended/next/$AOF_FOLDER"/*.rdb)
     require_stored_chain "$name/$id" "$ended/chain/$AOF_FOLDER"
-    if has_memory_for $((needed >> 20)) && ! has_importing_base "$ended"; then
+    if ! has_importing_base "$ended" && reserve_memory $((needed >> 20)); then
         guard_memory
         proved=$((next - 1))
         if [ -e "$ended/until" ]; then proved=$(<"$ended/until"); fi
