@@ -301,6 +301,10 @@ class BackupTimes(Value):
     running: tuple[RunningBackup, ...] = ()
     #: false if the records of some host with backups were not read
     is_complete: bool = True
+    #: whether the ``problem`` was that of a server that was ahead, and that server has restarted since
+    is_recovering: bool = False
+    #: whether the ``problem`` is that the store refuses the access key
+    is_key_refused: bool = False
 
     @property
     def snapshot_known(self) -> bool:

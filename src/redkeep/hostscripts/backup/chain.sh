@@ -74,7 +74,7 @@ upload_writes() {
     info=$(query_node INFO)
     primary=$(info_of_primary "$info")
     if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
-    ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
+    ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")" "$info") || exit
     note_restart "$data" "$folder" "$info" "$now"
     slots=$(shard_slots "$nodes")
     note_slots "$folder" "$slots"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -24,6 +25,7 @@ _MAX_UNVERIFIED_S = 3 * 86400
 #: Each host looks every five minutes, except while it takes a snapshot, which can need as long as the first one.
 _MAX_LOOK_AGE_S = _FIRST_BACKUP_S
 _TAKE_ONE = tr("To take one, or to see why that fails")
+_NEW_KEYS = tr("Put valid access keys into the variables of backup.environment, and give them to the hosts")
 
 
 def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) -> Iterator[Condition]:
@@ -52,7 +54,7 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
         "backups",
         tr("no snapshot is overdue"),
         "backup-overdue",
-        Advice(_TAKE_ONE, Run("backup now")),
+        Advice(_NEW_KEYS, Run("apply")) if times.is_key_refused else Advice(_TAKE_ONE, Run("backup now")),
         answer="no" if times.snapshot_known else "unknown",
     )
     yield Condition.unless(
@@ -102,6 +104,8 @@ def where_to_look(times: BackupTimes, name: str) -> Advice:
     """Returns the advice for scheduled runs that failed or did not happen."""
     if times.node_ahead:
         return _restart(times.node_ahead)
+    if times.is_key_refused:
+        return Advice(_NEW_KEYS, Run("apply"))
     if times.journal:
         return Advice(tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'"))
     return Advice(tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue"))
@@ -117,7 +121,12 @@ def _restart(node_ahead: str) -> Advice:
 def last_backup_condition(times: BackupTimes) -> Condition:
     fact = times.problem and tr("the last backup failed on {problem}", problem=times.problem)
     advice = _restart(times.node_ahead) if times.node_ahead else Advice(_TAKE_ONE, Run("backup now"))
-    return Condition.unless(fact, "backups", tr("the last backup succeeded"), "backup-failed", advice)
+    if times.is_key_refused:
+        advice = Advice(_NEW_KEYS, Run("apply"))
+    elif times.is_recovering:
+        advice = Advice(tr("That server has restarted since, so backups recover within a few minutes"))
+    condition = Condition.unless(fact, "backups", tr("the last backup succeeded"), "backup-failed", advice)
+    return replace(condition, by_hand=times.is_key_refused)
 
 
 def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:

@@ -27,8 +27,10 @@ from redkeep.state.secrets.passwords import BACKUP
 
 #: Without systemd, the script counts as scheduled for this number of seconds after a run. It should run every 300.
 _SCHEDULER_SILENCE_S = 900
-#: What ``check_clock`` in ``backup/clock.sh`` records.
-_WRONG_TIMESTAMPS = re.compile(r"the clock of \S+ was ahead; (\S+) writes wrong timestamps ")
+#: What ``check_clock`` in ``backup/clock.sh`` records, and ``upload_writes`` after the server's restart.
+_WRONG_TIMESTAMPS = re.compile(r"the clock of \S+ was ahead; (\S+) writes (?:wrong timestamps|(a new base)) ")
+#: What ``store_failed`` in ``backup/common.sh`` records.
+_REFUSED_KEY = re.compile(r"the backup store refuses the access key")
 
 
 def store_id(address: str, key: str) -> str:
@@ -89,7 +91,13 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         if (problem := record.get("problem-writes") or record.get("problem-due"))
     }
     problems = [f"{host}: " + recognized(problem) for host, problem in recorded.items()]
-    ahead = _WRONG_TIMESTAMPS.match(next(iter(recorded.values()), ""))
+    first_problem = next(iter(recorded.values()), "")
+    ahead, is_key_refused = _WRONG_TIMESTAMPS.match(first_problem), bool(_REFUSED_KEY.search(first_problem))
+    has_restarted = False
+    if ahead:  # the record stays until the timer's next run
+        process = states[next(iter(recorded))].get(f"ahead-{ahead[1].rpartition(':')[2]}")
+        view = state.observed.views.get(ahead[1])
+        has_restarted = bool(ahead[2] or (process and view and view.run_id != process))
     lines = (
         text
         for _, record in sorted(states.items())
@@ -98,7 +106,9 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     )
     running = tuple(filter(None, map(RunningBackup.read, lines)))
     if settings.every is None:
-        return BackupTimes(0, problem=problems[0] if problems else "", running=running)
+        return BackupTimes(
+            0, problem=problems[0] if problems else "", running=running, is_key_refused=is_key_refused
+        )
     # The file "writes" has the time of the last run without a failure, and perhaps that of the oldest unverified write.
     runs = times_in("writes")
     uploaders = [host for host, record in states.items() if record.get("stores-writes") == "yes"]
@@ -132,7 +142,9 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         writes_awaited_since=awaited if uploaders and not writes else None,
         unverified_since=min((times[1] for times in runs if len(times) > 1), default=None),
         problem=problems[0] if problems else "",
-        node_ahead=ahead[1] if ahead else "",
+        node_ahead=ahead[1] if ahead and not has_restarted else "",
+        is_recovering=has_restarted,
+        is_key_refused=is_key_refused,
         scheduled_since=since and max(since, latest("store-changed")),
         unreadable=tuple(sorted(hosts.keys() - states.keys())),
         other_store=tuple(other_store) if not deployment.edit.waits else (),
