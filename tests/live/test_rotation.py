@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import redis
@@ -153,3 +154,57 @@ def test_request_after_an_interrupted_rotation_is_not_dropped(pair: Site) -> Non
     assert killed_after(pair.run, ("rotate", "gate", "--yes"), 1) is not None
     pair.rotate("watch")
     assert all(pair.secrets["passwords"][role] != password for role, password in before.items())
+
+
+@pytest.fixture
+def with_variable(tmp_path: Path) -> Iterator[Site]:
+    """Its application's password came from APP_PW, which later commands lack."""
+    site = Site(tmp_path, "standalone", 2)
+    site.write(f"replicas: 1\npasswords: {{app: {{env: APP_PW}}}}\nbackup: {{to: '{tmp_path}/store'}}\n")
+    try:
+        site.run("apply", "--yes", env={"APP_PW": "the first long password"}).ok()
+        yield site
+    finally:
+        site.destroy()
+
+
+def test_only_apply_needs_the_variable_of_a_password(with_variable: Site) -> None:
+    site = with_variable
+    site.client().set("a", "backed up")
+    site.run("backup", "now").ok()
+    site.client().set("a", "mistake")
+    for command in (
+        "restore",
+        "restart",
+        "switchover --applications-ready",
+        "rotate admin",
+        "backup claim",
+        "backup key",
+    ):
+        site.run(*command.split(), "--yes").ok()
+    primary = next(port for port, role in site.roles().items() if role == "master")
+    assert site.app("the first long password", primary).get("a") == b"backed up"
+    assert site.secrets["given"] == ["app"]
+    site.run("apply", "--yes").error(2, "APP_PW is not set")
+
+
+def test_a_password_that_changes_twice_waits_for_the_end_of_its_rotation(with_variable: Site) -> None:
+    site, (first, second, third) = (
+        with_variable,
+        (f"the {n} long password" for n in ("first", "second", "third")),
+    )
+
+    def accepted() -> list[str]:
+        return [password for password in (first, second, third) if not site.refuses(password)]
+
+    for password in (second, first, second):  # the way back needs no third password
+        site.run("apply", "--yes", env={"APP_PW": password}).ok()
+        assert (site.password(), accepted()) == (password, [first, second])
+    site.run.environment = {**site.run.environment, "APP_PW": third}
+    assert "changed again" in site.run("status").ok().stderr
+    site.run("backup", "now").ok()
+    site.run("apply", "--yes").error(4, "changed before", "redkeep rotate --finish")
+    site.rotate("--finish")
+    assert accepted() == [second]
+    site.apply()
+    assert (site.password(), accepted()) == (third, [second, third])

@@ -51,7 +51,6 @@ from redkeep.state.secrets.passwords import (
     BACKUP,
     BACKUP_KEY_VARIABLE,
     backup_key_from_environment,
-    unset_variables,
     with_backup_key,
 )
 from redkeep.tasks import raise_first_error
@@ -74,8 +73,7 @@ async def open_for_backup(
 
     ``command`` is the key in ``GUARDS`` of a command that changes this deployment or its backups.
     """
-    unset = () if command else unset_variables(spec.passwords, str(file), {})
-    async with open_deployment(spec, file, save_state=True, approve=approve, unset=unset) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await current_state(deployment)
         if not state.observed.facts:
             require_all_hosts(deployment, state)

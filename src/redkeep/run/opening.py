@@ -41,6 +41,7 @@ from redkeep.state.secrets.passwords import (
     with_backup_key,
     with_external_passwords,
 )
+from redkeep.state.secrets.rotation import blocked_roles, blocked_warning
 from redkeep.state.secrets.secretsfile import SecretsFile
 from redkeep.state.unfinished import Unfinished
 from redkeep.tasks import in_background
@@ -74,9 +75,9 @@ async def open_deployment(
     hand, pass its application password as ``adopt``. With ``proxies``, the application hosts of ``endpoint`` are
     observed too.
 
-    Only with ``reads_accounts`` are the passwords of accounts read from their sources. Redkeep does not log in with them,
-    so other commands must work without them. With neither that nor ``save_state``, the hosts' copy stands in for any
-    password whose source this computer lacks. It also stands in for the variables in ``unset``.
+    ``reads_accounts`` is for ``plan`` and ``apply``, which give the servers the passwords of the file. Only they read the
+    sources of accounts, and need every source but the variables in ``unset``. For other commands, the hosts' copy stands
+    in for a password whose source this computer lacks, or that the servers cannot get yet.
 
     With ``as_running``, ``Session.spec`` leaves out an edit of ``mode`` or ``tls`` that no ``apply`` has begun.
     For ``reads``, see ``readahead.py``.
@@ -97,7 +98,7 @@ async def open_deployment(
             spec.passwords,
             str(file),
             spec.accounts if reads_accounts else {},
-            required=save_state or reads_accounts,
+            required=reads_accounts,
             unset=unset,
         )
         # remote hosts need systemd; on this computer it is optional
@@ -146,6 +147,9 @@ async def open_deployment(
             external.setdefault(role, secrets_file.passwords[role])
         for role in (role for role, source in spec.passwords if source and role in secrets_file.passwords):
             external.setdefault(role, secrets_file.passwords[role])
+        for role in () if reads_accounts else blocked_roles(secrets_file, external):
+            REPORT_TO.get()(Note(blocked_warning(secrets_file, role)))
+            external[role] = secrets_file.passwords[role]
         secrets_file = with_external_passwords(secrets_file, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")

@@ -289,15 +289,6 @@ def test_a_clock_that_is_set_back_limits_the_chain(clocks, limit, ahead, host):
     assert (stored, (host.chain / "id").exists()) == ([limit] * bool(limit), not limit)
 
 
-@pytest.mark.parametrize(("uptime", "ahead"), [(50, 11), (0, 60), (None, 60)])
-def test_timestamps_are_right_from_the_start_of_the_next_process(uptime, ahead, host):
-    write(host.chain / "ahead", f"{NOON + DAY} former\n")
-    reply = info(server_time_usec=(NOON + 60) * 10**6, uptime_in_seconds=uptime)
-    assert host.run(f'clock_ahead "$1" {NOON + 60} {RUN} "$2"', str(host.chain), reply)[1] == str(
-        NOON + ahead
-    )
-
-
 def test_wrong_timestamps_are_reported_until_they_end(host):
     cases = {"A=": "", "A=100": "", "A=101": "!1"}
     assert rows('check_clock "$A" 100', host, cases) == cases

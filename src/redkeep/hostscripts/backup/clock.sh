@@ -7,7 +7,7 @@ check_clock() {
         record_failure "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or until it restarts"
 }
 
-# clock_ahead FOLDER NOW RUN_ID [INFO]: detects that the host's clock was ahead and has been set back. A server's timestamps
+# clock_ahead FOLDER NOW RUN_ID: detects that the host's clock was ahead and has been set back. A server's timestamps
 # never decrease, so they stay wrong for a while. This prints the time at which they become correct again. It also ends
 # the chain: the clock changed after the previous run of this function, so the chain is valid only up to that run.
 clock_ahead() {
@@ -26,20 +26,10 @@ clock_ahead() {
         forget_chain "$folder"
         ahead=$((last + 300)) run=$run_id # the clock might have stayed ahead for some minutes after the previous run
     fi
-    [ "$run" = "$run_id" ] || [ "${ahead:-0}" -le "$now" ] || ahead=$(first_second_of "${4-}" "$now")
+    [ "$run" = "$run_id" ] || [ "${ahead:-0}" -le "$now" ] || ahead=$now
     [ -z "$ahead" ] || echo "$ahead $run_id" >"$folder/ahead"
     echo "$now $up" >"$folder/clock"
     echo "$ahead"
-}
-
-# first_second_of INFO NOW: prints the first second that belongs only to this server process, or NOW if that is earlier or
-# unknown. The base that a planned restart writes is then good enough, and needs no further run of the timer.
-first_second_of() {
-    local asked second=$2
-    if read_number server_time_usec "$1" && asked=$((VALUE / 1000000)) && read_number uptime_in_seconds "$1"; then
-        second=$((asked - VALUE + 1))
-    fi
-    echo $((second < $2 ? second : $2))
 }
 
 # store_limit NAME ID SECOND: records the last second of a chain that can be restored.

@@ -40,27 +40,48 @@ def begin_rotation(secrets: SecretsFile, new: Mapping[str, str], where: str = ""
     Raises ``RefusedError`` if a role's previous password still works: servers would have to accept three.
     """
     wanted = {role: password for role, password in new.items() if secrets.passwords[role] != password}
-    for role in wanted:
-        if secrets.phases.get(role) == ACCEPT and secrets.previous[role] == new[role]:
-            continue  # this rotation has already started
-        if role in secrets.previous:
-            command = Run("rotate") if role in secrets.phases else Run("rotate", "--finish")
-            hint = tr("finish that change first: {command}; nothing was changed", command=command)
-            if where:  # that command reads the file's password too, and would refuse
-                hint = tr("put back the password that was applied last, and {hint}", hint=hint)
-            raise RefusedError(
-                tr(
-                    "the password of {role} was changed before, and the previous one still works",
-                    role=role_title(role),
-                ),
-                where=where or tr("password: {role}", role=role),
-                next=hint,
-            )
+    for role in blocked_roles(secrets, new):
+        command = _finishing_command(secrets, role)
+        raise RefusedError(
+            tr(
+                "the password of {role} was changed before, and the previous one still works",
+                role=role_title(role),
+            ),
+            where=where or tr("password: {role}", role=role),
+            next=tr("finish that change first: {command}; nothing was changed", command=command),
+        )
     return replace(
         secrets,
         previous={**secrets.previous, **wanted},
         phases={**secrets.phases, **dict.fromkeys(wanted, ACCEPT)},
     )
+
+
+def blocked_roles(secrets: SecretsFile, new: Mapping[str, str]) -> list[str]:
+    """Returns the roles whose new password must wait for the end of a rotation.
+
+    The second password that servers accept need not wait: its rotation has begun, or the operator goes back to it.
+    """
+    return [
+        role
+        for role, password in new.items()
+        if role in secrets.previous
+        and password != secrets.passwords[role]
+        and not (password == secrets.previous[role] and secrets.phases.get(role, ACCEPT) == ACCEPT)
+    ]
+
+
+def blocked_warning(secrets: SecretsFile, role: str) -> str:
+    return tr(
+        "warning  the password of {role} has changed again, and the servers do not have it yet: {rotate}, then {apply}",
+        role=role_title(role),
+        rotate=_finishing_command(secrets, role).conditional,
+        apply=Run("apply").conditional,
+    )
+
+
+def _finishing_command(secrets: SecretsFile, role: str) -> Run:
+    return Run("rotate") if role in secrets.phases else Run("rotate", "--finish")
 
 
 def begin_ca_rotation(secrets: SecretsFile) -> SecretsFile:
