@@ -6,6 +6,7 @@ import itertools
 import os
 import re
 import shutil
+import subprocess
 import time
 from contextlib import contextmanager
 from pathlib import Path
@@ -318,3 +319,42 @@ def test_a_copy_from_before_a_missed_restore_gives_no_notice_and_blocks_no_other
         assert site.admin(site.port).keys() == ["lost"]
     finally:
         shutil.rmtree(marks)
+
+
+def test_the_keys_of_a_foreign_server_are_not_offered_for_a_restore(tmp_path):
+    binary = available()[-1]
+    with (
+        deployed(
+            Site(tmp_path, "standalone", 2, engine=binary), "replicas: 1\npersistence: rdb+aof\n"
+        ) as site,
+        running(binary, tmp_path / "foreign", "repl-diskless-sync-delay 0\n") as foreign,
+    ):
+        replica, data = site.admin(site.port + 1), data_folder(site, site.port + 1)
+        site.client().set("own", 1)
+        foreign.client().set("theirs", 1)
+        login = replica.config_get("masteruser", "masterauth")
+        foreign.client().acl_setuser(login["masteruser"], enabled=True, nopass=True, commands=["+@all"])
+
+        def look_at(key):
+            until(lambda: replica.exists(key) and replica.info()["master_link_status"] == "up")
+            until(
+                lambda: (
+                    not replica.info()["aof_rewrite_in_progress"] + replica.info()["aof_rewrite_scheduled"]
+                )
+            )
+            subprocess.run([data.parents[1] / "bin/keep", data.parent], check=True)
+
+        look_at("own")
+        replica.replicaof("127.0.0.1", foreign.port)
+        look_at("theirs")
+        replica.replicaof("127.0.0.1", site.port)
+        look_at("own")
+        own, theirs = site.run("status", "--json").json["kept"]
+        assert (own["foreign"], theirs["foreign"]) == (None, f"127.0.0.1:{foreign.port}")
+        shown = site.run("kept", "show", theirs["id"]).ok().text
+        assert ("outside this deployment" in shown, "kept restore" in shown) == (True, False)
+        site.run("kept", "restore", theirs["id"], "--yes").error(4, "outside this deployment", "--keys")
+        site.run("kept", "restore", "--all", "--yes").ok()
+        assert site.client().keys() == [b"own"]
+        site.run("kept", "restore", theirs["id"], "--keys", "theirs", "--yes").ok()
+        assert site.client().exists("theirs")

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from redkeep.model.kept import KeptCopy
 
 _BEFORE_RESTORE = tr("This copy is from before a restore, which has replaced its keys on purpose.")
+_FOREIGN = tr("This copy has the keys of another server, which do not belong into the deployment.")
 
 _NOT_YET = tr("If a former primary has only just returned, look again in a minute.")
 
@@ -67,7 +68,7 @@ def _record_text(copy: KeptCopy) -> str:
     if copy.waiting:
         return "\n".join([*lines, _indented(WAITING), f"    {copy.host}:{clean(copy.path)}"])
     if copy.files:
-        lines += [_indented(_BEFORE_RESTORE)] * copy.before_restore
+        lines += [_indented(_why_left_out(copy))] * copy.needs_selection
         lines += [_indented(INCOMPLETE)] * copy.incomplete
         size = human(copy.size)
         kept = (
@@ -82,6 +83,10 @@ def _record_text(copy: KeptCopy) -> str:
     if not copy.unusable and (not copy.files or copy.after_fork == "no"):
         lines.append(_indented(no_files([copy])))
     return "\n".join(lines)
+
+
+def _why_left_out(copy: KeptCopy) -> str:
+    return _FOREIGN if copy.foreign else _BEFORE_RESTORE
 
 
 def differences_text(result: Comparisons, request: Request, limit: int) -> str:
@@ -153,8 +158,11 @@ def restored_text(result: Comparisons, request: Request) -> str:
                 ]
             if written.undo:
                 lines.append(tr("To undo the restore: {command}", command=written.undo))
-        elif found.copy.before_restore and found.copy.files and not found.problems:
-            lines += [_indented(_BEFORE_RESTORE), _indented(tr("Keys written back: {count:,}.", count=0))]
+        elif found.copy.needs_selection and found.copy.files and not found.problems:
+            lines += [
+                _indented(_why_left_out(found.copy)),
+                _indented(tr("Keys written back: {count:,}.", count=0)),
+            ]
         elif not found.problems:
             lines.append(_indented(no_files([found.copy])))
         parts.append("\n".join(lines))
@@ -171,7 +179,7 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
         *["--all-keys"] * request.all_keys,
     ]
     steps = []
-    wanted = [found for found in result.copies if not found.copy.before_restore]
+    wanted = [found for found in result.copies if not found.copy.needs_selection]
     if not restored and any(found.missing for found in wanted):
         ids = (
             target if is_waiting or len(wanted) == len(result.copies) else [found.copy.id for found in wanted]

@@ -26,6 +26,7 @@ _MAX_ERROR_LENGTH = 300
 #: The exit status on a host of a release that keeps no copies.
 _NO_SUCH_PROGRAM = 127
 
+_ADDRESS = re.compile(r"([\w.:-]{1,253}),(\d{1,5})", re.ASCII)
 _KEPT = r"/(?P<port>\d{1,5})/data/kept"
 _LINE = re.compile(
     rf"(?:(?P<kind>folder|unreadable|failed|copy|seen|size (?P<size>\d{{1,18}})) )?(?P<kept>/.*?{_KEPT})"
@@ -139,6 +140,9 @@ def _copy(
         fork=Position.parse(record.get("fork_id"), record.get("fork_offset")),
         fork_time=_time(record.get("fork_time")),
         snapshot=Position.parse(record.get("snapshot_id"), record.get("snapshot_offset")),
+        foreign=":".join(foreign.groups())
+        if (foreign := _ADDRESS.fullmatch(record.get("foreign", "")))
+        else "",
         written=_time(record.get("written")),
     )
 

@@ -27,6 +27,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import DRILL_KEYS
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.kept import KeptCopy
+from redkeep.model.lossnotices import cause
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.door import begin_change
@@ -137,11 +138,14 @@ async def _each_copy(
 ) -> Comparisons:
     """Compares one copy after the other, so that only one is in memory. With ``approve``, also restores each."""
     results = []
-    replaced = [copy.id for copy in copies if copy.files and copy.before_restore]
+    replaced = [copy.id for copy in copies if copy.files and copy.needs_selection]
     left_out = replaced if approve and request.match == "*" else []
     if left_out and (request.ids or len(left_out) == sum(bool(copy.files) for copy in copies)):
+        foreign = next((copy for copy in copies if copy.id in replaced and copy.foreign), None)
         raise RefusedError(
-            tr(
+            cause(foreign)
+            if foreign
+            else tr(
                 "this copy is from before a restore that its host has missed, so its keys were replaced on purpose"
             ),
             where=", ".join(replaced),

@@ -54,6 +54,13 @@ class KeptCopy(Value):
     incomplete: bool = False
     #: whether the host has not written the record yet, so that the files are still in ``kept/current``
     waiting: bool = False
+    #: the address of the server outside the deployment from which a replica had copied these keys
+    foreign: str = ""
+
+    @property
+    def needs_selection(self) -> bool:
+        """Whether the keys do not belong into the deployment, unless the user names them."""
+        return self.before_restore or bool(self.foreign)
 
     @property
     def after_fork(self) -> Answer:
@@ -86,6 +93,7 @@ class KeptCopy(Value):
             "files": sorted(self.files),
             "bytes": self.size,
             **self.as_dict("removed", "dismissed", "error", "problem", "after_fork", "incomplete", "waiting"),
+            "foreign": self.foreign or None,
         }
 
 

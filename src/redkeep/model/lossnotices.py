@@ -151,6 +151,12 @@ def cause(copy: KeptCopy) -> str:
         return tr("the last look at the files of {node} has failed", node=copy.node)
     if copy.problem:
         return tr("{node} has a kept copy, but {problem}", node=copy.node, problem=copy.problem)
+    if copy.foreign:
+        return tr(
+            "{node} had copied the keys of {address}, a server outside this deployment",
+            node=copy.node,
+            address=copy.foreign,
+        )
     if copy.reason == "damaged" and copy.error:
         return tr("{node} had files that were cut off or damaged ({error})", node=copy.node, error=copy.error)
     text = _REASONS.get(copy.reason, tr("{node} replaced its data")).format(node=copy.node)

@@ -232,3 +232,32 @@ def test_a_suspect_file_is_rewritten_only_with_room(fields, log, option, free, e
     files = {"appendonly.aof": "x", "server.log": log}
     keep(tmp_path, f"{code}rewrite_if_suspect {option}", files, INFO=info(**(FINE | fields)))
     assert ((tmp_path / "kept/current/suspect").exists(), (tmp_path / "sent").exists()) == expected
+
+
+def follows(address):
+    return f"1:S * Connecting to MASTER {address.replace(',', ':')}\n"
+
+
+OUTSIDE = "192.0.2.1,6379"
+BACK = follows(ONE) + SYNC.replace(OTHER_ID, "c" * 40)
+
+
+@table(
+    ("log", "expected"),
+    [
+        ("it copies a foreign server, and comes back", follows(OUTSIDE) + SYNC + BACK, [None, OUTSIDE]),
+        ("the foreign server never sent its data", follows(OUTSIDE) + FULL + BACK, [None]),
+        ("it copies only members", follows(ONE) + SYNC + BACK, [None, None]),
+        ("it became the primary, as in a migration", follows(OUTSIDE) + SYNC + PROMOTED + BACK, [None, None]),
+        (
+            "a member continued that history",
+            follows(OUTSIDE) + SYNC + follows(ONE) + PARTIAL + BACK,
+            [None, None],
+        ),
+    ],
+)
+def test_a_copy_names_the_foreign_server_that_its_keys_came_from(log, expected, tmp_path):
+    # Each look links the files again.
+    code = f'eval "real_$(declare -f record)"; record() {{ mkdir -p {LINKS}; real_record "$@"; }}'
+    keep(tmp_path, f"{code}; {AT}0; read_history", OLD | {"server.log": log}, PEERS=ONE, **REPLICA)
+    assert [record.get("foreign") for record in records(tmp_path)] == expected

@@ -61,6 +61,7 @@ def opened(value):
         ("a newer format", replace(COPY, unusable=True), {}, "", RefusedError),
         ("before a restore", replace(COPY, before_restore=True), {}, "", RefusedError),
         ("the same with --all", replace(COPY, before_restore=True), {"ids": ()}, "", RefusedError),
+        ("the keys of a foreign server", replace(COPY, foreign="192.0.2.1:6379"), {}, "", RefusedError),
         ("its chosen keys", replace(COPY, before_restore=True), {"match": "m*"}, "", [(b"missing", False)]),
     ],
 )

@@ -102,11 +102,12 @@ data_replaced() {
             record replica '' "$until" with-files || return
         fi
     fi
-    K_ERROR='' K_KEYS=''
+    K_ERROR='' K_KEYS='' K_FOREIGN=$K_PRIMARY
     now_copy_of "$1"
 }
 
 now_copy_of() {
+    if [[ -z ${PEERS-} || " $PEERS " == *" $K_PRIMARY "* ]]; then K_FOREIGN=''; fi
     if [[ ${K_MARKS%% *} =~ ,([1-9][0-9]{0,11})$ ]]; then K_CURRENT=${BASH_REMATCH[1]}; fi # it was the primary then
     K_ROLE=slave K_ID=$1 K_OFFSET='' K_REACHED='' K_OWN_IDS='' K_STALE='' K_REPLICAS='' K_CONFIRMED='' K_MARKS=''
 }
@@ -120,7 +121,8 @@ now_primary_of() {
     fi
     # A replica that was promoted before it synced lacks what the primary accepted while it was away.
     [ -z "$K_STALE" ] || record rollback "$K_STALE" "$(event_time)" ${K_ERROR:+with-files} || return
-    K_ROLE=master K_ID=$1 K_OFFSET='' K_REACHED='' K_STALE=''
+    # Applications can write from here on, as after a migration.
+    K_ROLE=master K_ID=$1 K_OFFSET='' K_REACHED='' K_STALE='' K_FOREIGN=''
 }
 
 # read_history: applies the new lines of the server's log. Sets EVENTS to their number. Fails if a record was needed

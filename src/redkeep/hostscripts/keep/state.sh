@@ -21,19 +21,20 @@
 #   K_SIZES     NAME=BYTES for each append-only file
 #   K_LOG       INODE,BYTES of server.log, as far as it has been read
 #   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
+#   K_FOREIGN   HOST,PORT of the server outside the deployment whose data this replica has copied, if any
 #   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
 #   K_LAST      ID,REASON,FROM of the last record without files
 #   K_OUTDATED  "yes" if the server has saved writes in files that kept/current/files lacks
 # The empty file kept/current/failed says that a record is due, and could not be written.
 #include aof/layout.sh
 #include keep/copy.sh
-K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC ERROR LAST OUTDATED'
+K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC FOREIGN ERROR LAST OUTDATED'
 
 # load_state: fails if nothing is remembered.
 # shellcheck disable=SC2034 # save_state reads the variables by name
 load_state() {
     local name value
-    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_REPLICAS='' K_KEYS='' K_SYNCED=''
+    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_REPLICAS='' K_KEYS='' K_SYNCED='' K_FOREIGN=''
     K_OTHERS='' K_REACHED='' K_AOF='' K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST='' K_MARKS=''
     K_CONFIRMED='' K_HEARD='' K_CURRENT='' K_OUTDATED=''
     [ -s kept/current/state ] || return
@@ -112,6 +113,7 @@ record() {
     if [ -n "${4-}" ] && [ -d kept/current/files ]; then
         files=kept folder=kept/current/files
         if [ -n "$K_OUTDATED" ]; then lines+=$'incomplete=yes\n'; fi
+        if [ -n "$K_FOREIGN" ]; then lines+="foreign=$K_FOREIGN"$'\n'; fi
     else
         # A server that fails at each start would otherwise leave the same record every few seconds.
         if [[ $K_LAST == *",$reason,$from" && ${K_LAST%%,*} =~ ^[0-9-]+$ ]]; then id=${K_LAST%%,*}; fi
