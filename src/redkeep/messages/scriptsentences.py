@@ -72,6 +72,9 @@ tr("a Redkeep command is running, or a restore is unfinished; the next try is in
 tr("the snapshot of {node} stopped: {reason}")
 tr("the snapshot could not be compressed")
 tr("{host} has too little free memory for a backup")
+tr(
+    "{host} has too little free memory for backups and restores: {free} MiB are free, and they need {needed} MiB to begin"
+)
 tr("a run did not end within its time limit, and was stopped")
 tr("the snapshot {name} cannot be read or written: {reason}")
 tr("the snapshot {name} is damaged in the store")

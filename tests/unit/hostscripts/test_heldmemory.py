@@ -73,6 +73,7 @@ def test_memory_that_no_process_shows_counts_too(tmp_path):
     assert_agreement("host-memory-low", look, *judged)
 
 
+FIGURES = "backups and restores: {} MiB are free, and they need {} MiB to begin"
 GUARDED = """
 BASE=$PWD TEMP=$PWD/temp MEMINFO=$PWD/meminfo HOST=a SCHEDULED=due
 mkdir backup temp
@@ -84,20 +85,38 @@ begin_work a-6379
 
 
 @pytest.mark.parametrize(
-    ("work", "status"),
+    ("work", "status", "reason"),
     [
-        ("require_memory; guard_memory; sleep 0.3", 0),
-        ("free 127; require_memory", 6),
-        ("free 112; RCLONE=true list_backups || list_failed", 0),
-        ("free 111; RCLONE=true MEMORY_WAIT_SECONDS=0; list_backups || list_failed", 6),
-        ("free 111; RCLONE=true MEMORY_WAIT_SECONDS=0; files=$(list_objects a) || list_failed", 6),
-        ("guard_memory; free 63; sleep 100 | cat; fail the connection broke", 6),
+        ("require_memory; guard_memory; sleep 0.3", 0, ""),
+        ("free 127; require_memory", 6, FIGURES.format(127, 128)),
+        ("free 112; RCLONE=true list_backups || list_failed", 0, ""),
+        (
+            "free 111; RCLONE=true MEMORY_WAIT_SECONDS=0; list_backups || list_failed",
+            6,
+            FIGURES.format(111, 112),
+        ),
+        (
+            "free 111; RCLONE=true MEMORY_WAIT_SECONDS=0; files=$(list_objects a) || list_failed",
+            6,
+            FIGURES.format(111, 112),
+        ),
+        ("guard_memory; free 63; sleep 100 | cat; fail the connection broke", 6, "a backup"),
     ],
 )
-def test_a_backup_ends_before_memory_does(tmp_path, work, status):
+def test_a_backup_ends_before_memory_does(tmp_path, work, status, reason):
     assert call("backup", GUARDED + work, folder=tmp_path)[0] == status
     problems = [file.read_text() for file in tmp_path.glob("backup/problem-due")]
-    assert problems == ["a has too little free memory for a backup\n"] * bool(status)
+    assert problems == [f"a has too little free memory for {reason}\n"] * bool(status)
+
+
+def test_programs_that_lack_memory_wait_at_the_same_time(tmp_path):
+    """Each sleeps only once the other one does."""
+    code = """free 100
+sleep() { touch "asleep-$BASHPID"; until [ "$(ls asleep-* | wc -l)" = 2 ]; do command sleep 0.05; done; }
+flock() { command flock "$3"; }
+for _ in 1 2; do (MEMORY_WAIT_SECONDS=1 await_room_for_rclone lsf) 2>&1 & done
+wait"""
+    assert call("backup", GUARDED + code, folder=tmp_path)[1].count("100 MiB are free") == 2
 
 
 def test_a_temporary_server_goes_first(tmp_path):

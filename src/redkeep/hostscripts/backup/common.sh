@@ -91,7 +91,7 @@ store_error() {
 store_failed() {
     local error brief
     error=$(store_error)
-    if [ "$error" = "$(lack_of_memory)" ]; then out_of_memory; fi
+    if [[ $error = "$HOST has too little free memory "* ]]; then out_of_memory "$error"; fi
     # shellcheck disable=SC2001
     brief=$(echo "$error" | sed 's/.*\(StatusCode: 40[137]\),.*, api error /\1, /')
     if [[ -e $BASE/http-proxy && $error =~ StatusCode:\ 40[17]|Proxy\ Authentication|:\ Unauthorized$ ]]; then

@@ -10,8 +10,8 @@ START_MIB=64
 RCLONE_MIB=48
 NO_MEMORY=6 # _NO_MEMORY in reading.py
 
-# has_free MIB: reads without a process, which might need memory itself.
-has_free() {
+# read_free: sets VALUE to the free MiB, or fails. It reads without a process, which might need memory itself.
+read_free() {
     local name size free=0 is_known=
     while read -r name size _; do
         case $name in
@@ -19,33 +19,50 @@ has_free() {
             SwapFree:) free=$((free + size)) && break ;;
         esac
     done <"${MEMINFO:-/proc/meminfo}"
-    [ -z "$is_known" ] || [ $((free >> 10)) -ge "$1" ]
+    VALUE=$((free >> 10))
+    [ -n "$is_known" ]
+}
+
+has_free() {
+    local VALUE
+    ! read_free || [ "$VALUE" -ge "$1" ]
 }
 
 has_room_to_begin() { has_free $((LEAST_MIB + START_MIB)); }
-require_memory() { if ! has_room_to_begin; then out_of_memory; fi; }
+require_memory() { if ! has_room_to_begin; then out_of_memory "$(lack_of_memory $((LEAST_MIB + START_MIB)))"; fi; }
 
 # await_room_for_rclone COMMAND: for the subshell that becomes rclone. Programs that start together would all see the same
 # free memory, so on a tight host they take turns. A stream does not, because it can wait for another rclone.
 await_room_for_rclone() {
     local seconds=${MEMORY_WAIT_SECONDS:-10}
     if has_free $((LEAST_MIB + 4 * RCLONE_MIB)); then return; fi
-    if [[ $1 != @(cat|rcat) ]] && exec 6<"$BASE/backup"; then flock -w 60 6; fi
-    until has_free $((LEAST_MIB + RCLONE_MIB)); do
+    while true; do
+        if [[ $1 != @(cat|rcat) ]] && exec 6<"$BASE/backup"; then flock -w 60 6; fi
+        if has_free $((LEAST_MIB + RCLONE_MIB)); then return; fi
+        exec 6<&- # or the waits of all programs would add up
         if [ $((seconds--)) = 0 ]; then
-            echo "0 0 $(lack_of_memory)" >&2 # as rclone's log, which begins with a time
+            echo "0 0 $(lack_of_memory $((LEAST_MIB + RCLONE_MIB)))" >&2 # as rclone's log, which begins with a time
             exit $NO_MEMORY
         fi
         sleep 1
     done
 }
 
-lack_of_memory() { echo "$HOST has too little free memory for a backup"; }
+# lack_of_memory [NEEDED_MIB]: after the guard has ended some work, the figures would be those without that work.
+lack_of_memory() {
+    local VALUE
+    if [ $# = 1 ] && read_free; then
+        echo "$HOST has too little free memory for backups and restores: $VALUE MiB are free, and they need $1 MiB to begin"
+    else
+        echo "$HOST has too little free memory for a backup"
+    fi
+}
 
+# out_of_memory [MESSAGE]
 out_of_memory() {
     exec 8<&-
     if [ -n "${UNFINISHED-}" ]; then discard "$UNFINISHED"; fi
-    (record_failure "$(lack_of_memory)")
+    (record_failure "${1:-$(lack_of_memory)}")
     exit $NO_MEMORY
 }
 
