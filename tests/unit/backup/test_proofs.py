@@ -160,10 +160,12 @@ def test_the_proof_of_a_chain(case, host):
 )
 def test_a_digest_needs_an_answer_and_the_modules(reply, modules, status, host):
     ended, _ = ended_chain(host)
-    server = write(host.base / "server", "#!/bin/sh\ncat appendonlydir/*.manifest >$0.seen; exec sleep 0.4\n")
+    script = "#!/bin/sh\ncat appendonlydir/*.manifest >$0.seen; until [ -e $0.asked ]; do sleep 0.05; done\n"
+    server = write(host.base / "server", script)
     server.chmod(0o755)
     code = "sleep() { until [ -s server.seen ]; do command sleep 0.05; done; command sleep 0.05; }\n"
-    code += 'query() { if [ "$2" = PING ]; then echo +PONG; else echo "$ANSWER"; fi; }; name=n id=i; digest_of "$@"'
+    code += 'query() { if [ "$2" = PING ]; then echo +PONG; else touch server.asked; echo "$ANSWER"; fi; }\n'
+    code += 'name=n id=i; digest_of "$@"'
     assert host.run(code, str(ended / "chain"), "", modules, SERVER=server, ANSWER=reply)[0] == status
     assert (host.base / "server.seen").read_text().splitlines()[:2] == [
         "file appendonly.aof.1.base.rdb seq 1 type b",

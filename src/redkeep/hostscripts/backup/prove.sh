@@ -122,6 +122,7 @@ load_keys() {
     # A small snapshot fits into the pipe, so its writer might be gone when the server opens it. That would wait for ever.
     while kill -0 $$ && [ -p "$TEMP/server/dump.rdb" ] && : <>"$TEMP/server/dump.rdb"; do sleep 0.1; done >/dev/null 2>&1 &
     waker=$!
+    disown $waker
     exec {log}< <(
         cd "$TEMP/server" || exit
         # env -i hides the credentials of the store and the encryption key from the server.
@@ -162,7 +163,7 @@ load_keys() {
                 ;;
         esac
     done
-    kill $waker
+    kill -9 $waker # a subshell that has had no processor time yet would answer TERM with this script's EXIT trap
     if [ -n "$KEYS" ]; then kill -STOP $SERVER_PID; else kill -9 $SERVER_PID; : >"$TEMP/server.pid"; fi 2>/dev/null
 }
 
