@@ -112,6 +112,17 @@ def test_what_the_next_upload_stores(case, chain, host):
         assert gzip.decompress((chain / f"{stored[1]}.aof.gz").read_bytes()).decode() == command("MORE")
 
 
+@pytest.mark.parametrize("is_written", [True, False])
+def test_the_first_run_after_the_restart_of_a_server_that_was_ahead_begins_a_chain(is_written, chain, host):
+    (host.chain / "id").unlink()
+    write(host.chain / "ahead", f"{NOW + DAY} former\n")
+    write(host.base / "rewritten", base(NOW + 60) if is_written else base(NOON))
+    code = f'query_node() {{ [ "$1" != BGREWRITEAOF ] || cp rewritten 6379/data/appendonlydir/{BASE}; echo "$INFO"; }}'
+    variables = {"INFO": info(**PRIMARY), "WRITES": "yes", "REDKEEP_TEST_UPTIME": 999}
+    status, output = host.run(f"{code}; writes", now=NOW + 60, **variables)
+    assert (status == 0, chain.with_name(id_of(NOW + 60)).exists()) == (is_written, is_written), output
+
+
 @pytest.mark.parametrize(
     ("number", "log", "kept"), [(2, True, "whole"), (2, False, "limited"), (3, True, None)]
 )

@@ -45,16 +45,17 @@ AHEAD = "the clock of a was ahead; a:6379 writes wrong timestamps until 2027-01-
 @pytest.mark.parametrize(
     ("problem", "process", "advised"),
     [
-        (AHEAD, "new", True),
+        (AHEAD, "9999999999 new", True),
         (AHEAD, "", True),
-        (AHEAD, "old", False),
-        ("the clock of a was ahead; a:6379 writes a new base first", "new", False),
+        (AHEAD, "9999999999 old", False),
+        (AHEAD, "1700000000 new", False),
+        ("the clock of a was ahead; a:6379 writes a new base first", "1700000000 new", False),
     ],
 )
 async def test_a_restart_is_advised_only_once(problem, process, advised):
     failed, *_ = problems = await recorded({"problem-writes": problem, "ahead-6379": process})
     assert any("redkeep restart" in each.text for each in problems) == advised
-    assert ("has restarted" in failed.text) != advised
+    assert ("no further restart" in failed.text) != advised
 
 
 @pytest.mark.parametrize("prefix", ["", "during apply: "])

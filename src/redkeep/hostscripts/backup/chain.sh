@@ -20,6 +20,8 @@ AOF_DELAY_S=3
 DAY=86400
 # Seconds after which a routine run compares its chain with the store again: every fifth run.
 COMPARE_EVERY_S=270
+# The exit status of upload_writes after it has asked for a base, and got it.
+HAS_NEW_BASE=7
 
 # writes [routine]: uploads the new writes of this host's servers. The timer and choosing.py run it. The file backup/writes
 # records the time of the last run without a failure, and that of the oldest unverified write. Such a run might have
@@ -29,7 +31,14 @@ writes() {
     export SCHEDULED=writes
     now=$(now)
     [ "$WRITES" = yes ] || { rm -f "$BASE"/backup/{writes,problem-writes} && return; }
-    for node in "$BASE"/[0-9]*; do (upload_writes "$node" "${1-}") || failed=1; done
+    for node in "$BASE"/[0-9]*; do
+        (upload_writes "$node" "${1-}")
+        case $? in
+            0) ;;
+            "$HAS_NEW_BASE") (upload_writes "$node" again) || failed=1 ;;
+            *) failed=1 ;;
+        esac
+    done
     if [ -e "$BASE/backup/doubted" ] && rm "$BASE/backup/doubted"; then look_after_doubt; fi
     [ $failed = 0 ] || return 1
     for file in "$BASE"/backup/chain-*/unproved; do
@@ -57,7 +66,7 @@ after_move() {
     done
 }
 
-# upload_writes NODE_FOLDER routine|"": uploads the new writes of a server, if that is its duty (source.sh).
+# upload_writes NODE_FOLDER routine|again|"": uploads the new writes of a server, if that is its duty (source.sh).
 # Sets BEHIND to the output of note_position, for upload_commands and end_chain.
 upload_writes() {
     local node=$1 data=$1/data folder lock now slots info primary nodes='' duty goal manifest base since ahead
@@ -74,7 +83,7 @@ upload_writes() {
     info=$(query_node INFO)
     primary=$(info_of_primary "$info")
     if [ "$MODE" = cluster ]; then nodes=$(query_node CLUSTER NODES); fi
-    ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")" "$info") || exit
+    ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
     note_restart "$data" "$folder" "$info" "$now"
     slots=$(shard_slots "$nodes")
     note_slots "$folder" "$slots"
@@ -134,6 +143,7 @@ upload_writes() {
     # If the clock was ahead, a restarted server appends to a file that still has timestamps in the future.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(live_base_time "$data" "$base")" -ge "$ahead" ] || {
         query_node BGREWRITEAOF >/dev/null
+        if [ "$2" != again ] && await_rewrite; then exit $HAS_NEW_BASE; fi
         record_failure "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
     }
     link_files "$data" "$folder" "$manifest"

@@ -32,6 +32,17 @@ clock_ahead() {
     echo "$ahead"
 }
 
+# await_rewrite: whether the open node has its new base within half a minute. Otherwise the timer's next run finds it.
+await_rewrite() {
+    local info tries
+    for ((tries = 30; tries > 0; tries--)); do
+        info=$(query_node INFO persistence)
+        if field_is aof_rewrite_in_progress 0 "$info" && field_is aof_rewrite_scheduled 0 "$info"; then return 0; fi
+        sleep 1
+    done
+    return 1
+}
+
 # store_limit NAME ID SECOND: records the last second of a chain that can be restored.
 store_limit() {
     printf '{"name": "%s", "chain": "%s", "limit": %d, "version": 1}\n' "$@" >"$TEMP/limit"

@@ -26,7 +26,7 @@ for chain in chain-*; do
     else
         echo "$chain $(stored_until "$chain")"
     fi
-    if [ -e "$chain/ahead" ]; then echo "ahead-${chain#chain-} $(cut -s -d ' ' -f 2 "$chain/ahead")"; fi
+    if [ -e "$chain/ahead" ]; then echo "ahead-${chain#chain-} $(head -c 100 "$chain/ahead")"; fi
 done
 [ ! -e settings ] || sed -n 's/^STORE=/store /p; s/^WRITES=/stores-writes /p' settings
 # shellcheck source=/dev/null

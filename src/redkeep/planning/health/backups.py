@@ -124,7 +124,7 @@ def last_backup_condition(times: BackupTimes) -> Condition:
     if times.is_key_refused:
         advice = Advice(_NEW_KEYS, Run("apply"))
     elif times.is_recovering:
-        advice = Advice(tr("That server has restarted since, so backups recover within a few minutes"))
+        advice = Advice(tr("That server needs no further restart. Backups recover within a few minutes"))
     condition = Condition.unless(fact, "backups", tr("the last backup succeeded"), "backup-failed", advice)
     return replace(condition, by_hand=times.is_key_refused)
 

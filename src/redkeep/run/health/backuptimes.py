@@ -95,9 +95,10 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     ahead, is_key_refused = _WRONG_TIMESTAMPS.match(first_problem), bool(_REFUSED_KEY.search(first_problem))
     has_restarted = False
     if ahead:  # the record stays until the timer's next run
-        process = states[next(iter(recorded))].get(f"ahead-{ahead[1].rpartition(':')[2]}")
-        view = state.observed.views.get(ahead[1])
-        has_restarted = bool(ahead[2] or (process and view and view.run_id != process))
+        host, key = next(iter(recorded)), f"ahead-{ahead[1].rpartition(':')[2]}"
+        process, view = states[host].get(key, "").partition(" ")[2], state.observed.views.get(ahead[1])
+        has_ended = any(second <= time.time() + MAX_CLOCK_ERROR_S for second in times_of(host, key)[:1])
+        has_restarted = bool(ahead[2] or has_ended or (process and view and view.run_id != process))
     lines = (
         text
         for _, record in sorted(states.items())
