@@ -84,6 +84,7 @@ async def wait_for_sync(
 
     async def ask() -> Info:
         nonlocal counted, attempts, asked_at, goal
+        read_at = loop.time()  # if this computer stalls, the readings below are older than they seem
         accepted = await _accepted_requests(primary)
         text, role = await replica.client.all([("INFO",), ("ROLE",)])
         info, state = replies.info(text), replies.text(role[3]) if len(role) > 3 else ""
@@ -105,7 +106,7 @@ async def wait_for_sync(
 
         if done:
             emit(Progress(tr("copying"), round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))
-        if asked_at is not None and loop.time() - asked_at > _ACCEPT_SECONDS:
+        if asked_at is not None and read_at - asked_at > _ACCEPT_SECONDS:
             raise sync_failure(replica, primary, tr("did not begin"), started=False)
         return info
 
