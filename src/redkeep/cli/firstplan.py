@@ -8,10 +8,13 @@ from redkeep.cli.output import table
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.model.advice import Run
 from redkeep.model.containers import HOST_NAME
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from redkeep.planning.placing.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
 
 
@@ -28,7 +31,7 @@ def decisions(planned: PlanReport) -> str:
         tr("Endpoint:"): _endpoint(planned),
         tr("Access:"): _access(planned),
         tr("Encryption:"): encryption(planned),
-        tr("Survives:"): _survival(planned),
+        tr("Survives:"): survival_line(planned.survives, is_cluster=planned.spec.mode == "cluster"),
         tr("Traffic:"): _traffic(planned),
         tr("Engine:"): _engine(planned),
     }
@@ -184,27 +187,44 @@ def _engine(planned: PlanReport) -> str:
     return joined("; ", [engine.title, doubt])
 
 
-def _survival(planned: PlanReport) -> str:
-    """Writes go on, and the data is kept."""
-    kinds = {
+def survival_line(losses: Sequence[Survival], *, is_cluster: bool) -> str:
+    """Says after which losses writes go on, and names each host, zone and cloud after whose loss they can stop."""
+    from redkeep.planning.placing.survival import named_losses
+
+    whole_kinds = {
         "host": tr("any host"),
         "zone": tr("any zone"),
+        "network": tr("any network"),
         "cloud": tr("any cloud"),
         "hosts": tr("any two hosts"),
     }
-    fatal = {
-        s.loss.partition(" ")[0]: s.loss for s in reversed(planned.survives) if not (s.writes and s.data)
-    }
-    tested = {s.loss.partition(" ")[0] for s in planned.survives}
-    survived = [text for kind, text in kinds.items() if kind in tested - fatal.keys()]
-    example = next((fatal[kind] for kind in kinds if kind in fatal), "")
-    if not survived:
-        return (
-            tr("not the loss of {example}", example=example)
-            if example
-            else tr("the crash of a server process")
+    always: list[str] = []
+    while_spread: list[str] = []
+    for kind, group in by_key((s.kind, s) for s in losses).items():
+        if all(s.writes for s in group):
+            always.append(whole_kinds[kind])
+        elif kind != "hosts" and is_cluster and all(s.writes_now for s in group):
+            while_spread.append(whole_kinds[kind])
+        elif kind != "hosts":
+            always += named_losses(s for s in group if s.writes)
+    if while_spread:
+        always.append(
+            tr("{losses} while the primaries are spread as planned", losses=joined(", ", while_spread))
         )
-    text = tr("the loss of {losses}", losses=joined(", ", survived))
-    return (
-        tr("{survived}; not, for example, of {example}", survived=text, example=example) if example else text
-    )
+    parts = [tr("the loss of {losses}", losses=joined(", ", always))] if always else []
+    fatal = named_losses(s for s in losses if not s.writes and s.kind != "hosts")
+    for text in fatal:
+        parts.append(
+            tr("not of {losses}", losses=text) if parts else tr("not the loss of {example}", example=text)
+        )
+    line = joined("; ", parts)
+    if while_spread:
+        return tr(
+            "{survived}, as after a failover. To spread them again: {switchover}",
+            survived=line,
+            switchover=Run("switchover", "--restore").conditional,
+        )
+    pairs = sorted((s for s in losses if not s.writes), key=lambda s: s.writes_now)
+    if pairs and not fatal:
+        return tr("{survived}; not, for example, of {example}", survived=line, example=pairs[0].loss)
+    return line

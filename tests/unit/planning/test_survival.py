@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from itertools import combinations
+from dataclasses import replace
+from itertools import combinations, product
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from redkeep.cli.firstplan import survival_line
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Role
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import PlacedNode, Placement, place
-from redkeep.planning.placing.survival import failure_outcomes, placement_risk
+from redkeep.planning.placing.survival import after_loss, failure_outcomes, placement_risk, shared_host_note
+
+ENDPOINT = {"port": 6400, "hosts": ({"name": "web"},)}
 
 
 def spec_of(mode: str, hosts: int, zones: str = "", **keys: Any) -> Spec:
@@ -35,7 +39,8 @@ def sentinel(host: str, port: int = 26379) -> PlacedNode:
 class Simulation:
     """Runs elections until nothing changes. Written independently of the code under test."""
 
-    def __init__(self, mode: str, nodes: tuple[PlacedNode, ...], lost: set[str]) -> None:
+    def __init__(self, mode: str, nodes: tuple[PlacedNode, ...], lost: set[str], endpoint: bool) -> None:
+        self.endpoint = endpoint
         self.mode = mode
         self.nodes = nodes
         self.alive = {n.name for n in nodes if n.host not in lost}
@@ -62,6 +67,9 @@ class Simulation:
 
     @property
     def accepts_writes(self) -> bool:
+        asked = sum(name in self.alive for name in self.voters)
+        if self.mode == "sentinel" and (not asked or (self.endpoint and not 2 * asked > len(self.voters))):
+            return False
         return all(self.writable(shard) for shard in self.shards)
 
     @property
@@ -78,9 +86,11 @@ def deployments(draw: st.DrawFn) -> tuple[Spec, Placement]:
     count = draw(st.integers(2, 6))
     zones = "".join(draw(st.lists(st.sampled_from("abc"), min_size=count, max_size=count)))
     hosts = st.sampled_from([f"h{i}" for i in range(count)])
-    shards = draw(st.integers(3, 6)) if mode == "cluster" else 1
+    shards = draw(st.integers(3, 4)) if mode == "cluster" else 1
     replicas = draw(st.integers(1 if mode == "sentinel" else 0, min(2, count - 1)))
-    keys = {"shards": shards, "replicas": replicas}
+    keys: dict[str, Any] = {"shards": shards, "replicas": replicas}
+    if mode != "cluster" and draw(st.booleans()):
+        keys["endpoint"] = ENDPOINT
     nodes: list[PlacedNode] = []
     for shard in range(shards):
         for copy in range(1 + replicas):
@@ -99,11 +109,20 @@ def test_survival_claims_agree_with_the_simulation(deployment: tuple[Spec, Place
         losses[f"zone {zone}"] = {h.name for h in spec.hosts if h.zone == zone}
     for first, second in combinations([h.name for h in spec.hosts], 2):
         losses[f"hosts {first} + {second}"] = {first, second}
+    arrangements = [
+        tuple(replace(n, initial_role="primary" if n in primaries else "replica") for n in placement.servers)
+        + placement.sentinels
+        for primaries in product(*placement.shards)
+    ]
     claims = failure_outcomes(spec, placement)
     assert {s.loss for s in claims} == set(losses)
     for survival in claims:
-        simulated = Simulation(spec.mode, placement.nodes, losses[survival.loss])
-        assert (survival.writes, survival.data) == (simulated.accepts_writes, simulated.keeps_data), survival
+        lost, endpoint = losses[survival.loss], bool(spec.endpoint)
+        now = Simulation(spec.mode, placement.nodes, lost, endpoint)
+        assert (survival.writes_now, survival.data) == (now.accepts_writes, now.keeps_data), survival
+        assert after_loss(spec, placement, tuple(lost)).writes == now.accepts_writes
+        results = {Simulation(spec.mode, nodes, lost, endpoint).accepts_writes for nodes in arrangements}
+        assert (survival.writes, bool(survival.stops_if)) == (all(results), len(results) == 2), survival
 
 
 @given(deployments())
@@ -116,23 +135,23 @@ def test_cluster_survives_the_loss_of_any_host(hosts: int) -> None:
     spec = spec_of("cluster", hosts)
     host_losses = [s for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("host ")]
     assert len(host_losses) == hosts
-    assert all(s.writes and s.data for s in host_losses)
+    assert all(s.writes_now and s.data for s in host_losses)
 
 
 def test_cluster_survives_the_loss_of_any_of_three_zones() -> None:
     spec = spec_of("cluster", 6, "aabbcc")
-    assert all(s.writes and s.data for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("zone "))
+    assert all(s.writes_now for s in failure_outcomes(spec, place(spec)) if s.kind == "zone")
 
 
 def test_sentinel_deployment_survives_the_loss_of_either_zone() -> None:
     spec = spec_of("sentinel", 4, "aabb", replicas=1)
-    assert all(s.writes and s.data for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("zone "))
+    assert all(s.writes_now for s in failure_outcomes(spec, place(spec)) if s.kind == "zone")
 
 
 def _outcome(
     spec: Spec, placement: Placement, loss: str, roles: dict[str, Role] | None = None
 ) -> tuple[bool, bool, str]:
-    survival = next(s for s in failure_outcomes(spec, placement, roles) if s.loss == loss)
+    survival = after_loss(spec, placement, tuple(loss.partition(" ")[2].split(" + ")), roles)
     return survival.writes, survival.data, survival.why
 
 
@@ -252,10 +271,54 @@ def test_local_deployment_is_accepted_for_development() -> None:
     assert placement_risk(spec, place(spec)) is None
 
 
-def test_the_endpoint_stops_without_most_sentinels_although_the_primary_is_kept():
-    spec = spec_of("sentinel", 3, endpoint={"port": 6400, "hosts": ({"name": "h0"},)})
-    stopping = [o.loss for o in failure_outcomes(spec, place(spec)) if "endpoint stop" in o.why]
-    assert stopping == ["hosts h1 + h2"]
+def test_the_endpoint_stops_without_most_sentinels_although_the_primary_is_kept() -> None:
+    spec = spec_of("sentinel", 3, endpoint=ENDPOINT)
+    assert _outcome(spec, place(spec), "hosts h1 + h2") == (
+        False,
+        True,
+        "1 of 3 Sentinels are left, and the endpoint needs 2; no writes through it until h1 or h2 is back",
+    )
+
+
+@pytest.mark.parametrize(
+    ("spec", "line"),
+    [
+        (spec_of("sentinel", 1), "not the loss of host h0"),
+        (spec_of("sentinel", 2), "the loss of host h0; not of host h1 if the primary is there"),
+        (spec_of("sentinel", 2, endpoint=ENDPOINT), "the loss of host h0; not of host h1"),
+        (spec_of("standalone", 2, replicas=1), "not the loss of host h0 or h1 if the primary is there"),
+        (spec_of("sentinel", 3), "the loss of any host; not, for example, of hosts h0 + h1"),
+        (
+            spec_of("sentinel", 3, endpoint=ENDPOINT),
+            "the loss of any host; not, for example, of hosts h0 + h1",
+        ),
+        (
+            spec_of("sentinel", 3, "abb"),
+            "the loss of any host, zone a; not of zone b if the primary is there",
+        ),
+        (spec_of("sentinel", 3, "abb", endpoint=ENDPOINT), "the loss of any host, zone a; not of zone b"),
+        (
+            spec_of("sentinel", 3, replicas=1, settings={"min-replicas-to-write": 1}),
+            "the loss of host h2; not of host h0 or h1",
+        ),
+        (spec_of("cluster", 6, shards=3), "the loss of any host; not, for example, of hosts h0 + h1"),
+        (
+            spec_of("cluster", 3),
+            "the loss of any host while the primaries are spread as planned; not of host h0 or h1 or h2 if 2 of "
+            "the 3 primaries are there, as after a failover. To spread them again: redkeep switchover --restore",
+        ),
+    ],
+    ids=lambda value: value.mode if isinstance(value, Spec) else "",
+)
+def test_the_first_plan_names_each_fatal_loss(spec: Spec, line: str) -> None:
+    assert survival_line(failure_outcomes(spec, place(spec)), is_cluster=spec.mode == "cluster") == line
+
+
+def test_status_names_the_host_that_a_switchover_would_make_fatal() -> None:
+    spec = spec_of("sentinel", 2)
+    assert "does not survive the loss of host h1 if the primary is there" in shared_host_note(
+        spec, place(spec)
+    )
 
 
 def test_a_subnet_is_not_called_a_zone() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import typer
 
@@ -18,11 +18,12 @@ from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.cli.services import services_of
 from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.model.transfer import copied_line
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
+    from redkeep.planning.placing.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
 
 
@@ -74,7 +75,14 @@ def plan(
 PLAN_COLOURS = {
     **dict.fromkeys((tr_in("survival", "go on"), tr_in("survival", "kept"), tr_in("switch", "on")), GOOD),
     **dict.fromkeys(
-        (tr("Warnings"), tr("warning"), tr_in("switch", "off"), tr_in("survival", "STOP")), CAUTION
+        (
+            tr("Warnings"),
+            tr("warning"),
+            tr_in("switch", "off"),
+            tr_in("survival", "STOP"),
+            tr_in("survival", "depends"),
+        ),
+        CAUTION,
     ),
     **dict.fromkeys((tr("error"), tr_in("survival", "OFFLINE"), tr("Applications must be changed")), BAD),
 }
@@ -162,19 +170,19 @@ def plan_text(
         ]
         parts.append("\n" + title + ":\n" + bullets(lines))
     parts += _network_sections(planned, everything=everything, with_commands=not before_question)
+    # The primaries of nearly every Cluster can gather on a host. That is news only when they do.
+    is_cluster = planned.spec.mode == "cluster"
     fatal_host_losses = [
-        s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)
+        s for s in planned.survives if s.kind == "host" and not (s.writes_now if is_cluster else s.writes)
     ]
     if everything:
-        parts.append(tr("\nWhat it survives:\n") + _survival_table(planned.survives, everything=everything))
+        parts.append(tr("\nWhat it survives:\n") + _survival_table(planned.survives))
     elif (
         fatal_host_losses
         and not is_new
         and (planned.changes_members or any(s.action == "switchover" for s in steps))
     ):
-        parts.append(
-            tr("\nWhat it does not survive:\n") + _survival_table(fatal_host_losses, everything=False)
-        )
+        parts.append(tr("\nWhat it does not survive:\n") + _survival_table(fatal_host_losses))
     if planned.suggestions:
         parts.append(tr("\nSuggestions:\n") + bullets(planned.suggestions))
     if notes := [
@@ -268,42 +276,39 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
     return rows
 
 
-def _survival_table(losses: Sequence[Any], *, everything: bool) -> str:
-    """Formats what happens to writes and data after each failure. Failures of the same kind and outcome share a row.
-
-    ``losses`` are items of ``PlanReport.survives``. The kind of a failure is the first word of its ``loss``, which is a
-    text such as "host a", "zone z" or "hosts a + b".
-    With ``everything``, each host, zone and cloud gets its own row.
-    """
-    kinds: dict[str, list[Any]] = {}
-    for s in losses:
-        kind = s.loss.partition(" ")[0]
-        grouped = kind == "hosts" or (kind in ("host", "zone", "cloud") and not everything)
-        kinds.setdefault(kind if grouped else s.loss, []).append(s)
+def _survival_table(losses: Sequence[Survival]) -> str:
+    """Formats what happens to writes and data after each failure. Pairs of hosts with the same outcome share a row."""
     rows = [[tr("loss of"), tr_in("survival", "writes"), tr_in("survival", "data"), ""]]
-    for kind, failures in kinds.items():
-        for writes, data in sorted({(s.writes, s.data) for s in failures}, reverse=True):
-            group = [s for s in failures if (s.writes, s.data) == (writes, data)]
-            first = group[0]
-            if len(group) == 1 and (kind != "hosts" or len(failures) == 1):
-                what, why = first.loss, first.why
-            elif len(group) == len(failures):
-                what = tr("any two hosts") if kind == "hosts" else tr("any {kind}", kind=tr(kind))
-                why = (
-                    "" if writes and data else tr("for example {loss}: {why}", loss=first.loss, why=first.why)
-                )
-            else:
-                count, total = len(group), len(failures)
-                if kind == "hosts":
-                    what = tr("two hosts, {count} of {total} pairs", count=count, total=total)
-                else:
-                    what = tr("a {kind}, {count} of {total}", kind=tr(kind), count=count, total=total)
-                why = listed(sorted(s.loss.partition(" ")[2] for s in group), 4)
-                why += f": {first.why}" if len(group) == 1 else ""
-            of_writes = tr_in("survival", "go on") if writes else tr_in("survival", "STOP")
-            of_data = tr_in("survival", "kept") if data else tr_in("survival", "OFFLINE")
-            rows.append([what, of_writes, of_data, why])
+    pairs = [s for s in losses if s.kind == "hosts" and s.name]
+    by_outcome = by_key(((s.writes, s.writes_now, s.data, s.stops_if), s) for s in pairs)
+    groups = [[s] for s in losses if s not in pairs] + [
+        group for _, group in sorted(by_outcome.items(), reverse=True)
+    ]
+    for group in groups:
+        first = group[0]
+        if first not in pairs or len(pairs) == 1:
+            what, why = first.loss, first.why
+        elif len(group) == len(pairs):
+            what = tr("any two hosts")
+            why = "" if first.writes else tr("for example {loss}: {why}", loss=first.loss, why=first.why)
+        else:
+            what = tr("two hosts, {count} of {total} pairs", count=len(group), total=len(pairs))
+            why = listed(sorted(s.name for s in group), 4)
+            if len(group) == 1:
+                why = joined(": ", [why, first.why])
+            elif first.stops_if:
+                why = tr("{loss} if {condition}", loss=why, condition=first.stops_if)
+        if first.writes:
+            of_writes = tr_in("survival", "go on")
+        else:
+            of_writes = tr_in("survival", "depends") if first.writes_now else tr_in("survival", "STOP")
+        of_data = tr_in("survival", "kept") if first.data else tr_in("survival", "OFFLINE")
+        rows.append([what, of_writes, of_data, why])
     text = table(rows, indent="  ")
+    if any(s.writes_now and not s.writes for s in losses):
+        text += tr(
+            "\n  depends: writes go on with the present roles. After a failover or switchover,\n  they can stop."
+        )
     if not all(s.data for s in losses):
         text += tr("\n  OFFLINE: no running server has the data. It is lost unless a host comes back.")
     return text

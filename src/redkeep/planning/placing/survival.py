@@ -2,20 +2,25 @@
 
 All hosts of a failure are assumed to go down at once, with no repair in between. The data on the disk of a lost host
 does not count. Neither do replicas that a Cluster would later move to a primary without replicas.
+
+Failovers and switchovers move the primaries, so a promise (``failure_outcomes``) counts their worst places. What acts
+on the deployment as it is now asks ``after_loss``.
 """
 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from itertools import combinations
+from typing import Literal
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr, trn
+from redkeep.messages import joined, tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import either
+from redkeep.model.finding import by_key, either
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority
@@ -26,71 +31,93 @@ _MAX_HOSTS_TO_LIST_PAIRS = 12
 _SUBNET = re.compile(r"[\d.]+/16|[\da-f:]+/48")
 
 
+#: ``hosts`` is a pair of hosts, or any other group.
+LossKind = Literal["host", "zone", "network", "cloud", "hosts"]
+#: Where the primaries are: as observed or planned, or on the lost hosts or away from them in every shard that allows it.
+_Places = Literal["present", "worst", "best"]
+_LOSS_TEXTS: dict[LossKind, str] = {
+    "host": tr("host {name}"),
+    "zone": tr("zone {name}"),
+    "network": tr("network {name}"),
+    "cloud": tr("cloud {name}"),
+    "hosts": tr("hosts {name}"),
+}
+
+
 class Survival(Value):
     #: what is lost, such as ``host a``
     loss: str
-    #: whether every shard accepts writes again without an operator's help
+    kind: LossKind
+    #: such as ``a``, or ``a + b``; empty in a summary of many pairs
+    name: str
+    #: whether applications can write to every shard again without an operator's help, wherever the primaries are
     writes: bool
+    #: the same, with the primaries where they are or are planned
+    writes_now: bool
     #: whether every shard still has a running copy
     data: bool
     why: str
+    #: when writes stop, if that depends on where the primaries are
+    stops_if: str = ""
 
 
 def failure_outcomes(
     spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None
 ) -> tuple[Survival, ...]:
-    """Returns the outcome of losing each host, each zone, each cloud, and each pair of hosts.
+    """Returns the worst outcome of losing each host, each zone, each cloud, and each pair of hosts.
 
     ``roles`` has the observed roles, and a node that is missing there counts as down. Without ``roles``, the planned
     roles are used.
     """
     model = _LossModel(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
-    outcomes = [model.outcome(tr("host {host}", host=host), (host,)) for host in hosts]
+    outcomes = [model.worst_outcome("host", host, (host,)) for host in hosts]
     zones = sorted({host.zone for host in spec.hosts if host.zone})
     subnets = [zone for zone in zones if _SUBNET.fullmatch(zone)]
-    clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone})
-    for loss, names in (
-        (tr("zone {name}"), [zone for zone in zones if zone not in subnets]),
-        (tr("network {name}"), subnets),
-        (tr("cloud {name}"), clouds if 1 < len(clouds) < len(zones) else []),
-    ):
+    clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone and zone not in subnets})
+    places: dict[LossKind, list[str]] = {
+        "zone": [zone for zone in zones if zone not in subnets],
+        "network": subnets,
+        "cloud": clouds if 1 < len(clouds) < len(zones) else [],
+    }
+    for kind, names in places.items():
         for name in names:
             members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
-            outcomes.append(model.outcome(loss.format(name=name), members))
-    pairs = [
-        model.outcome(tr("hosts {first} + {second}", first=a, second=b), (a, b))
-        for a, b in combinations(hosts, 2)
-    ]
+            outcomes.append(model.worst_outcome(kind, name, members))
+    pairs = [model.worst_outcome("hosts", " + ".join(pair), pair) for pair in combinations(hosts, 2)]
     return (*outcomes, *(pairs if len(hosts) <= _MAX_HOSTS_TO_LIST_PAIRS else _summarize(pairs)))
 
 
 def after_loss(
     spec: Spec, placement: Placement, hosts: tuple[str, ...], roles: Mapping[str, Role] | None = None
 ) -> Survival:
-    """Returns the outcome of losing these hosts together."""
-    names = " + ".join(hosts)
-    loss = tr("hosts {names}", names=names) if len(hosts) > 1 else tr("host {names}", names=names)
-    return _LossModel(spec, placement, roles).outcome(loss, hosts)
+    """Returns the outcome of losing these hosts together, with the primaries where they are."""
+    kind: LossKind = "hosts" if len(hosts) > 1 else "host"
+    return _LossModel(spec, placement, roles).outcome(kind, " + ".join(hosts), hosts, "present")
+
+
+def named_losses(losses: Iterable[Survival]) -> list[str]:
+    """Names each loss, with one text for each condition: ``host a or b``, ``zone z if the primary is there``."""
+    texts = []
+    for stops_if, group in sorted(by_key((s.stops_if, s) for s in losses).items()):
+        names = by_key((s.kind, s.name) for s in group)
+        text = joined(", ", [_LOSS_TEXTS[kind].format(name=either(each)) for kind, each in names.items()])
+        texts.append(tr("{loss} if {condition}", loss=text, condition=stops_if) if stops_if else text)
+    return texts
 
 
 def _summarize(pairs: list[Survival]) -> list[Survival]:
     """Returns one entry per outcome, worst last, with its first pair as an example."""
-    groups: dict[tuple[bool, bool], list[Survival]] = defaultdict(list)
-    for pair in pairs:
-        groups[pair.writes, pair.data].append(pair)
+    groups = by_key(((pair.writes, pair.writes_now, pair.data, pair.stops_if), pair) for pair in pairs)
     summary = []
-    for (writes, data), members in sorted(groups.items(), reverse=True):
+    for _, members in sorted(groups.items(), reverse=True):
         loss = (
             tr("any two hosts")
             if len(members) == len(pairs)
             else tr("two hosts, {count} of {total} pairs", count=len(members), total=len(pairs))
         )
-        summary.append(
-            Survival(
-                loss, writes, data, tr("for example {loss}: {why}", loss=members[0].loss, why=members[0].why)
-            )
-        )
+        why = tr("for example {loss}: {why}", loss=members[0].loss, why=members[0].why)
+        summary.append(replace(members[0], loss=loss, name="", why=why))
     return summary
 
 
@@ -114,86 +141,127 @@ class _LossModel:
         self.voter_count = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
         self.sentinels = [n for n in placement.sentinels if n.name in self.roles]
         self.nodes_on = {host: placement.on(host) for host in {n.host for n in placement.nodes}}
-        self.initial = {number: self._shard_after_loss(shard, ()) for number, shard in self.shards.items()}
+        wanted = spec.settings.get("min-replicas-to-write", "")
+        has_lag_limit = spec.settings.get("min-replicas-max-lag") != "0"  # 0 turns the setting off
+        self.min_replicas = int(wanted) if wanted.isdecimal() and has_lag_limit else 0
+        self.initial = {n: self._shard_after_loss(shard, (), "present") for n, shard in self.shards.items()}
 
-    def outcome(self, loss: str, hosts: tuple[str, ...]) -> Survival:
+    def worst_outcome(self, kind: LossKind, name: str, hosts: tuple[str, ...]) -> Survival:
+        """A primary on a lost host is never better than one elsewhere, so the two extremes stand for all places."""
+        now = self.outcome(kind, name, hosts, "present")
+        if not now.data:
+            return now
+        if not now.writes:
+            depends = self.outcome(kind, name, hosts, "best").writes
+            return replace(now, stops_if=self._fatal_places()) if depends else now
+        worst = self.outcome(kind, name, hosts, "worst")
+        if worst.writes:
+            return now
+        stops_if = self._fatal_places()
+        why = tr("if {condition}: {why}", condition=stops_if, why=worst.why)
+        return replace(worst, writes_now=True, why=why, stops_if=stops_if)
+
+    def _fatal_places(self) -> str:
+        if len(self.shards) == 1:
+            return tr("the primary is there")
+        count = self.voter_count - majority(self.voter_count) + 1
+        if count == 1:
+            return tr("a primary is there")
+        return tr("{count} of the {total} primaries are there", count=count, total=self.voter_count)
+
+    def outcome(self, kind: LossKind, name: str, hosts: tuple[str, ...], places: _Places) -> Survival:
+        loss = _LOSS_TEXTS[kind].format(name=name)
         lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
-        if not lost_nodes and all(s.has_primary for s in self.initial.values()):
-            return Survival(loss, True, True, tr("nothing of this deployment runs there"))
         affected = {
-            n.shard: self._shard_after_loss(self.shards[n.shard], hosts)
+            n.shard: self._shard_after_loss(self.shards[n.shard], hosts, places)
             for n in lost_nodes
             if n.kind == "server"
         }
-        shards = (self.initial | affected).values()
+        shards = list((self.initial | affected).values())
         if offline := [s for s in shards if not s.has_primary and not s.replicas]:
             why = tr(
                 "no copy of {data} is left until {hosts} is back",
                 data=self._shards_text(offline),
                 hosts=either(offline[0].hosts),
             )
-            return Survival(loss, False, False, why)
+            return Survival(loss, kind, name, False, False, False, why)
+        writes, why = self._writes(shards, hosts)
+        if writes and not lost_nodes and all(s.has_primary for s in shards):
+            why = tr("nothing of this deployment runs there")
+        return Survival(loss, kind, name, writes, writes, True, why)
 
+    def _writes(self, shards: list[_ShardRemains], hosts: tuple[str, ...]) -> tuple[bool, str]:
+        """Returns whether applications can write, and why. Every shard has a running copy."""
         if self.mode == "sentinel":
             voters_left = sum(n.host not in hosts for n in self.sentinels)
+            template = tr("{count} of {total} Sentinels are left")
         else:
             voters_left = sum(s.has_primary for s in shards)
-        has_majority = self.mode == "standalone" or voters_left >= majority(self.voter_count)
+            template = tr("{count} of {total} primaries are left")
+        votes, needed = template.format(count=voters_left, total=self.voter_count), majority(self.voter_count)
+        has_majority = self.mode == "standalone" or voters_left >= needed
         until_back = tr("until {hosts} is back", hosts=either(hosts))
         need_failover = [s for s in shards if not s.has_primary]
-        if not need_failover:
-            why = (
-                tr("every shard keeps its primary")
-                if self.mode == "cluster"
-                else tr("the deployment keeps its primary")
-            )
-            if not has_majority:
-                why += tr(
-                    "; too few Sentinels are left to promote a replica {until_back}", until_back=until_back
-                )
-                why += tr(". Writes through the endpoint stop") if self.has_endpoint else ""
-            return Survival(loss, True, True, why)
-
-        replicas = need_failover[0].replicas
-        if self.mode == "standalone":
-            why = tr(
+        subject = self._shards_text(need_failover) if self.mode == "cluster" else tr("the primary")
+        if need_failover and self.mode == "standalone":
+            return False, tr(
                 "standalone has no automatic failover: {replica} has the data, no writes {until_back}",
-                replica=replicas[0],
+                replica=need_failover[0].replicas[0],
                 until_back=until_back,
             )
-            return Survival(loss, False, True, why)
-        subject = self._shards_text(need_failover) if self.mode == "cluster" else tr("the primary")
-        template = (
-            tr("{count} of {total} Sentinels are left")
-            if self.mode == "sentinel"
-            else tr("{count} of {total} primaries are left")
-        )
-        votes = template.format(count=voters_left, total=self.voter_count)
-        if not has_majority:
-            why = tr(
+        if need_failover and not has_majority:
+            return False, tr(
                 "{subject} cannot fail over: {votes}, {needed} must agree; no writes {until_back}",
                 subject=subject,
                 votes=votes,
-                needed=majority(self.voter_count),
+                needed=needed,
                 until_back=until_back,
             )
-            return Survival(loss, False, True, why)
+        if self.has_endpoint and not has_majority:  # see ``_choice`` in hostfiles/haproxy.py
+            return False, tr(
+                "{votes}, and the endpoint needs {needed}; no writes through it {until_back}",
+                votes=votes,
+                needed=needed,
+                until_back=until_back,
+            )
+        if not voters_left:
+            return False, tr(
+                "no Sentinel is left to name the primary to clients {until_back}", until_back=until_back
+            )
+        if any(len(s.replicas) - (not s.has_primary) < self.min_replicas for s in shards):
+            return False, tr(
+                "too few replicas are left for min-replicas-to-write; no writes {until_back}",
+                until_back=until_back,
+            )
         if len(need_failover) == 1:
-            why = tr(
+            replicas = either(need_failover[0].replicas[:2])
+            return True, tr(
                 "failover of {subject} to {replicas}: {votes} to vote",
                 subject=subject,
-                replicas=either(replicas[:2]),
+                replicas=replicas,
                 votes=votes,
             )
-        else:
-            why = tr("failover of {subject}: {votes} to vote", subject=subject, votes=votes)
-        return Survival(loss, True, True, why)
+        if need_failover:
+            return True, tr("failover of {subject}: {votes} to vote", subject=subject, votes=votes)
+        if self.mode == "cluster":
+            return True, tr("every shard keeps its primary")
+        why = tr("the deployment keeps its primary")
+        if not has_majority:
+            why += tr("; too few Sentinels are left to promote a replica {until_back}", until_back=until_back)
+        return True, why
 
-    def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardRemains:
-        alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
-        replicas = tuple(name for name in alive if self.roles[name] == "replica")
+    def _shard_after_loss(
+        self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...], places: _Places
+    ) -> _ShardRemains:
+        running = [n for n in shard if n.name in self.roles]
+        alive = [n.name for n in running if n.host not in lost_hosts]
+        replicas = [name for name in alive if self.roles[name] == "replica"]
+        if places == "worst" and len(alive) < len(running):
+            replicas = alive
+        elif places == "best":
+            replicas = alive[1:]
         hosts = tuple(dict.fromkeys(n.host for n in shard))
-        return _ShardRemains(shard[0].shard or 0, hosts, len(alive) > len(replicas), replicas)
+        return _ShardRemains(shard[0].shard or 0, hosts, len(alive) > len(replicas), tuple(replicas))
 
     def _shards_text(self, shards: list[_ShardRemains]) -> str:
         if self.mode != "cluster":
@@ -225,11 +293,12 @@ def shared_host_note(spec: Spec, placement: Placement, roles: Mapping[str, Role]
     hosts = list(dict.fromkeys(n.host for n in placement.nodes))
     if spec.is_local or not spec.replicas or len(hosts) >= 3 or not _risk(spec, placement):
         return ""
-    fatal = [s for s in (after_loss(spec, placement, (host,), roles) for host in hosts) if not s.writes]
+    model = _LossModel(spec, placement, roles)
+    fatal = [s for s in (model.worst_outcome("host", host, (host,)) for host in hosts) if not s.writes]
     if not fatal:
         return ""
     survives = "" if spec.mode == "standalone" else tr("survives the crash of one server process, but ")
-    lost = either(s.loss for s in fatal)
+    lost = either(named_losses(fatal))
     effect = (
         tr("writes stop") if all(s.data for s in fatal) else tr("writes stop, and no other host has the data")
     )

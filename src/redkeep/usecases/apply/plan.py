@@ -385,11 +385,11 @@ def _survives_less(deployment: Session, state: State, steps: Plan) -> str:
     planned, after = (
         failure_outcomes(spec, state.placement, r) for r in (None, roles_after_plan(state, steps))
     )
-    survived = {each.loss for each in planned if each.writes}
+    survived = {each.loss for each in planned if each.writes_now}
     places = [
         each.loss
         for each in after
-        if not each.writes and each.loss in survived and each.loss.startswith(("zone", "cloud"))
+        if not each.writes_now and each.loss in survived and each.kind in ("zone", "cloud")
     ]
     if not places:
         return ""
