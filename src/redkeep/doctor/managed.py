@@ -10,16 +10,19 @@ from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
-from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.checkup import Checkup, HostView, Node, Origin, SkippedHost, Vantage, Visit
 from redkeep.model.damagedcommand import judged_failure
+from redkeep.model.deploymentfile.hosts import network_of
 from redkeep.model.kept import possible_losses
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.plan import Step
+from redkeep.model.privateranges import is_private
 from redkeep.model.timeline import CHECKED_PERIOD
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.discovery import visit_from_all
 from redkeep.observe.dnsnames import look_up_names
 from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.origins import origin
 from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.pastevents import deployment_events, with_results
 from redkeep.observe.reachability import probe
@@ -105,7 +108,12 @@ async def examine_deployment(
     checkup = replace(
         checkup,
         visits=by_vantage[vantage].visits,
-        by_vantage={name: by_vantage[name] for name in points.names or (vantage,)},
+        by_vantage={
+            name: await _with_origins(deployment, state, points, name, by_vantage[name])
+            for name in points.names or (vantage,)
+        },
+        admitted=_admitted(state),
+        proxy_addresses={name: record.addresses for name, record in deployment.proxies.recorded.items()},
         bus_paths=bus_paths,
         name_lookups=name_lookups,
         nodes=tuple(
@@ -271,6 +279,42 @@ def _client_vantage(deployment: Session, state: State) -> tuple[str, Route]:
         return lambda: host.connect(ip, port, timeout=TIMEOUT)
 
     return THE_HOSTS, route
+
+
+def _admitted(state: State) -> tuple[str, ...]:
+    """The same sources as in ``nftables_rules``."""
+    if state.desired.spec.is_on_loopback or not (listed := state.desired.spec.allow_from):
+        return ()
+    return (
+        *listed,
+        *(a for host in state.addresses.hosts.values() for a in (host.private, host.public) if a),
+    )
+
+
+async def _with_origins(
+    deployment: Session, state: State, points: VantagePoints, name: str, vantage: Vantage
+) -> Vantage:
+    """Adds the source addresses of the connections that have failed."""
+    if name == THE_HOSTS:
+        return vantage
+    spec, members = deployment.spec, deployment.fleet.reachable_hosts.values()
+    public = {h.name: h.public for h in spec.endpoint.hosts} if spec.endpoint else {}
+    public |= {h.name: h.public for h in spec.hosts}
+    networks = {network_of(h.private) for h in state.addresses.hosts.values() if h.private}
+
+    async def origin_of(ip: str) -> Origin:
+        found = await origin(points.vantages.get(name), ip, members, public.get(name) or "")
+        is_outside = bool(found.address) and is_private(ip) and network_of(found.address) not in networks
+        return replace(found, is_outside=is_outside)
+
+    failed = {a.host for a, visit in vantage.visits.items() if not visit.connects}
+    ips = [
+        ip
+        for ip in dict.fromkeys(host.for_clients for host in state.addresses.hosts.values())
+        if ip in failed
+    ]
+    origins = dict(zip(ips, await asyncio.gather(*map(origin_of, ips)), strict=True))
+    return replace(vantage, is_named=name in points.names, origins=origins)
 
 
 async def _bus_paths(deployment: Session, state: State) -> dict[tuple[str, str], Visit]:

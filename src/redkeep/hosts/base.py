@@ -126,6 +126,10 @@ class Host(ABC):
         return Ahead()
 
     @property
+    def has_jump_host(self) -> bool:
+        return False
+
+    @property
     def peer(self) -> str:
         """The remote IP address of the SSH session, or an empty string if there is no SSH session."""
         return ""

@@ -118,6 +118,10 @@ class SshHost(Host):
         return self.login.has_answered
 
     @property
+    def has_jump_host(self) -> bool:
+        return self._bastion is not None
+
+    @property
     def peer(self) -> str:
         name = self._connection.get_extra_info("peername") if self._connection else None
         return str(name[0]) if name else ""

@@ -199,12 +199,27 @@ class HostView(Value):
         return self.facts if isinstance(self.facts, HostFacts) else None
 
 
+class Origin(Value):
+    """Where the connections of a vantage point to one address come from."""
+
+    #: the source address that the server sees; empty if unknown
+    address: str = ""
+    #: the vantage point's own address, if a NAT replaces it on the way
+    behind_nat: str = ""
+    #: whether the server's address is private, and the source is in none of the hosts' networks
+    is_outside: bool = False
+
+
 class Vantage(Value):
     """The results of connecting to the nodes from one vantage point."""
 
     visits: Mapping[Address, Visit] = field(default_factory=dict)
     #: address of a Cluster bus port -> the result of connecting to it, including whether it uses TLS
     buses: Mapping[Address, Visit] = field(default_factory=dict)
+    #: whether the user has named it with ``--from``
+    is_named: bool = False
+    #: by the IP addresses to which it could not connect
+    origins: Mapping[str, Origin] = field(default_factory=dict)
 
 
 class Detour(Value):
@@ -341,6 +356,10 @@ class Checkup(Value):
     visits: Mapping[Address, Visit] = field(default_factory=dict)
     #: name of a vantage point -> its results; if this is empty, the rules use ``visits``
     by_vantage: Mapping[str, Vantage] = field(default_factory=dict)
+    #: the ranges that the hosts' filters let in: ``allow_from``, the proxies and the hosts; empty without a filter
+    admitted: tuple[str, ...] = ()
+    #: application host -> the addresses from which its proxy connects
+    proxy_addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: (host name, node name) -> result of connecting from that host to the node's Cluster bus port
     bus_paths: Mapping[tuple[str, str], Visit] = field(default_factory=dict)
     hosts: Mapping[str, HostView] = field(default_factory=dict)

@@ -8,7 +8,7 @@ from functools import lru_cache
 #: The ranges that are not routed on the internet: RFC 1918, shared address space (used by overlay networks), and unique
 #: local IPv6. We avoid Python's ``is_private`` because it also includes the documentation ranges, which our test labs
 #: use as public addresses.
-_PRIVATE = tuple(
+PRIVATE_RANGES = tuple(
     ipaddress.ip_network(text)
     for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 )
@@ -21,7 +21,7 @@ def is_private(address: str) -> bool:
 def private_range(address: str) -> str | None:
     """Returns the private range that contains the address, such as ``10.0.0.0/8``."""
     parsed = ipaddress.ip_address(address)
-    return next((str(network) for network in _PRIVATE if parsed in network), None)
+    return next((str(network) for network in PRIVATE_RANGES if parsed in network), None)
 
 
 @lru_cache(maxsize=4096)

@@ -151,7 +151,8 @@ async def explore(
     names = vantages or (HERE,)
     buses = await asyncio.gather(*(_try_bus_ports(checkup, by_vantage[name]) for name in names))
     visits = [visitors.visits[name] if vantages else state.visits for name in names]
-    return replace(checkup, by_vantage=dict(zip(names, map(Vantage, visits, buses), strict=True)))
+    results = [Vantage(*each, is_named=bool(vantages)) for each in zip(visits, buses, strict=True)]
+    return replace(checkup, by_vantage=dict(zip(names, results, strict=True)))
 
 
 def _is_usable(address: Address, allow_loopback: bool) -> bool:

@@ -88,6 +88,9 @@ async def vantage_points(
                 next=hint,
             )
     configured = {h.name: (h.ssh, h.fingerprint) for h in selection.spec.hosts} if selection.spec else {}
+    if selection.spec and selection.spec.endpoint:
+        proxies = {h.name: (h.ssh, h.fingerprint) for h in selection.spec.endpoint.hosts if h.ssh}
+        configured = proxies | configured
     # A host's name is its login without the user, unless two logins would then have the same name.
     bare_hosts = {login: login.rpartition("@")[2] for login in logins if login != HERE}
     names = {

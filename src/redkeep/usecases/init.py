@@ -121,7 +121,9 @@ def render(answers: Answers) -> str:
         translated(_TEMPLATE),
         persistence="" if is_alone or answers.store else translated(_PERSISTENCE_EXAMPLE),
         more="".join(f"{translated(line)}\n" for line in more),
-        allow_from="" if answers.allow_from else translated(_ALLOW_FROM_EXAMPLE),
+        allow_from=""
+        if answers.allow_from
+        else translated(_ALLOW_FROM_EXAMPLES[answers.clients == "public"]),
         name=scalar(answers.name),
         mode=scalar(answers.mode),
         engine=engine,
@@ -273,6 +275,10 @@ clients: {clients:<19}# private: inside the hosts' network | public
 # eviction: allkeys-lru     # delete old keys if memory is full; default: never
 {persistence}{allow_from}""")
 _PERSISTENCE_EXAMPLE = tr("# persistence: aof          # a crash loses at most two seconds of writes\n")
-_ALLOW_FROM_EXAMPLE = tr("# allow_from: [10.0.0.0/8]  # addresses that may connect; default: any\n")
+#: by whether clients get public addresses
+_ALLOW_FROM_EXAMPLES = {
+    False: tr("# allow_from: [10.0.0.0/8]  # private addresses that may connect; default: any\n"),
+    True: tr("# allow_from: [203.0.113.7] # public addresses that may connect; default: any\n"),
+}
 _LIMIT_EXAMPLE = tr("# maxmemory: 2GiB           # data limit of each server; default: no limit\n")
 _AUTO_LIMIT = tr("maxmemory: auto             # what the hosts can hold and back up; or 2GiB\n")

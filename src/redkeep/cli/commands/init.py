@@ -67,10 +67,16 @@ _HEARTBEAT_QUESTION = tr(
     "If your only host fails, it cannot send an alert. A monitoring service such as healthchecks.io tells you when "
     "the host stops requesting a URL. Paste that URL; it is not shown."
 )
-_OPEN_TO_ALL_WARNING = tr(
-    "Any computer that can reach the servers and has the password may connect. To allow only your "
-    "applications, add their addresses to the file, as in allow_from: [203.0.113.7]"
-)
+_OPEN_TO_ALL_WARNINGS = {
+    "private": tr(
+        "Any computer that can reach the servers and has the password may connect. To allow only your "
+        "applications, add their private addresses to the file, as in allow_from: [10.0.0.7]"
+    ),
+    "public": tr(
+        "Any computer that can reach the servers and has the password may connect. To allow only your "
+        "applications, add their public addresses to the file, as in allow_from: [203.0.113.7]"
+    ),
+}
 
 
 @with_login_options()
@@ -120,8 +126,8 @@ def init(
     allow_from: list[str] | None = typer.Option(
         None,
         metavar="ADDRESS",
-        help="IP address or range of your applications, such as 203.0.113.7 or 10.0.0.0/16. All others are blocked. "
-        "Repeatable.",
+        help="IP address or range of your applications: the private one (10.0.0.0/16) if they are in the hosts' "
+        "network, or else the public one (203.0.113.7). All others are blocked. Repeatable.",
     ),
     port: int | None = typer.Option(
         None, help="The first port on each host. Default: 6379, or 7001 for a Cluster on one host."
@@ -244,7 +250,7 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
         return
     out(tr("wrote {file}; review it, then run: {next}", file=file, next=next))
     if not (spec.adopted or spec.is_local or spec.allow_from):
-        out(wrapped(_OPEN_TO_ALL_WARNING))
+        out(wrapped(_OPEN_TO_ALL_WARNINGS[spec.clients]))
 
 
 def _ask_missing(mode: str | None, host: list[str] | None) -> tuple[str, list[str]]:
@@ -341,8 +347,9 @@ def _ask_applications() -> tuple[str, tuple[str, ...]]:
     """Returns the values of ``clients`` and ``allow_from``. One question, because programs answer these in order."""
     from redkeep.usecases.init import parse_networks
 
-    err(tr("\nWhere are the applications? Enter their IP addresses or ranges, such as"))
-    err(tr("203.0.113.7 or 10.0.0.0/16. All other addresses are then blocked. Or enter:"))
+    err(tr("\nWhere are the applications? Enter their IP addresses or ranges: private ones"))
+    err(tr("(10.0.0.0/16) if they are in the network of these hosts, or else public ones"))
+    err(tr("(203.0.113.7). All other addresses are then blocked. Or enter:"))
     err(tr("  private     anywhere in the private network of these hosts"))
     err(tr("  public      on the internet, at addresses that you do not know yet"))
     while True:

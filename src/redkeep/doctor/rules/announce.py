@@ -18,6 +18,7 @@ from redkeep.doctor.rulehelpers.addresses import (
     serves_other_hosts,
     vantage_text,
 )
+from redkeep.doctor.rulehelpers.admission import blocked_fix, is_meant_to_fail
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.startadvice import start_advice
@@ -81,21 +82,31 @@ def announce_loopback(checkup: Checkup) -> Iterator[FindingDraft]:
 @rule("announce-unroutable", "error", needs=("vantage", "cluster", "sentinel"))
 def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in live_addresses(checkup) if a.audience == "clients")
-    for node in checkup.nodes if checkup.spec else ():
-        by_address.setdefault(node.address, [])
-    has_allow_from = checkup.spec and checkup.spec.allow_from
-    accepted = (
-        tr("allow_from limits who may connect, and might exclude this computer") if has_allow_from else ""
-    )
+    announced_nodes = {n.name for each in by_address.values() for n in _expected_nodes(checkup, each)}
+    is_asked = any(vantage.is_named for vantage in checkup.vantages.values())
+    for node in checkup.nodes:
+        # Clients connect directly to a server that nothing announces.
+        if checkup.spec or (is_asked and node.live_view and node.name not in announced_nodes):
+            by_address.setdefault(node.address, [])
     for address, announced in by_address.items():
+        owner = next(iter(_expected_nodes(checkup, announced)), None)
         problems = by_key(
-            ((problem, visit.connects, visit.silent), name)
+            (
+                (
+                    problem,
+                    visit.connects,
+                    visit.silent,
+                    _fix_if_blocked(checkup, name, address, visit),
+                    meant,
+                ),
+                name,
+            )
             for name, vantage in checkup.vantages.items()
             if (visit := vantage.visits.get(address))
             and (problem := _problem_at_address(checkup, address, announced, visit))
+            and (meant := "no" if visit.connects else is_meant_to_fail(checkup, name, address))
         )
-        for (problem, connects, hangs), vantage_names in problems.items():
-            owner = next(iter(_expected_nodes(checkup, announced)), None)
+        for (problem, connects, hangs, blocked, meant), vantage_names in problems.items():
             # Docker uses 172.17 to 172.28 (default-address-pools); clouds use other parts of 172.16.0.0/12
             if any(address.host.startswith(f"172.{part}.") for part in range(17, 29)):
                 why = tr(
@@ -103,6 +114,17 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
                 )
             else:
                 why = tr("Clients get this address and cannot use it.")
+            why = tr("{why} They hang or fail when they need this server.", why=why)
+            fix = blocked or _address_fix(checkup, address, owner, connects, hangs=hangs)
+            if meant != "no":
+                fix = tr("test from an application's host:"), Run("check", "--from", "HOST").conditional
+                why = tr("So it is not known whether applications can connect.")
+            if meant == "unknown":
+                why = tr(
+                    "Redkeep cannot tell the address from which this computer connects, and whether allow_from "
+                    "admits it. {why}",
+                    why=why,
+                )
             yield FindingDraft(
                 str(owner or address),
                 tr(
@@ -112,12 +134,21 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
                     places=listed(map(vantage_text, vantage_names)),
                     problem=problem,
                 ),
-                _address_fix(checkup, address, owner, connects, hangs=hangs),
-                why=tr("{why} They hang or fail when they need this server.", why=why),
-                accepted="" if connects else accepted,
+                fix,
+                why=why,
+                severity="warning" if meant == "unknown" else None,
+                accepted=tr("allow_from does not admit this computer") if meant == "yes" else "",
                 about=(address, owner or address),
                 repairs=_REPAIRS,
             )
+
+
+def _fix_if_blocked(checkup: Checkup, vantage: str, address: Address, visit: Visit) -> Fix:
+    """A node of the deployment runs at this address, and packets get no answer. Otherwise empty."""
+    node = checkup.at(address)
+    if checkup.spec and node and node.live_view and visit.outcome in ("timeout", "unreachable"):
+        return blocked_fix(checkup, vantage, address, node)
+    return ""
 
 
 def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connects: bool, hangs: bool) -> Fix:
@@ -161,6 +192,11 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
                 port=address.port,
             ),
             Run("check", *checkup.target.split(", "), str(real)),
+        )
+    if (node := checkup.at(address)) and node.live_view:
+        return tr(
+            "the server runs: {open_port} in the security group and the host's firewall, and check its setting bind",
+            open_port=open_port,
         )
     # the address might be correct, but its host might be switched off
     return tr(

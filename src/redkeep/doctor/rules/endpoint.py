@@ -8,6 +8,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rules.health import advised_fix
 from redkeep.messages import tr
 from redkeep.model.checkup import Checkup
+from redkeep.model.finding import listed
 from redkeep.model.troubles import PROXY_KINDS
 
 
@@ -22,9 +23,18 @@ def endpoint_down(checkup: Checkup) -> Iterator[FindingDraft]:
         elif problem.kind == "proxy-no-writes" and problem.cause and problem.cause.kind != "drift":
             fix = tr("first end the cause: {fact}", fact=problem.cause.fact)
         elif problem.kind in ("proxy-no-writes", "proxy-cut-off"):
-            fix = tr(
+            fix = advice = tr(
                 "make sure that the nodes run, and that the security group lets that host reach all their ports"
             )
+            if sources := [
+                f"{name}: {listed(each)}" for name, each in checkup.proxy_addresses.items() if each
+            ]:
+                rule_ = tr(
+                    "the rule: inbound, TCP, ports {ports}, source {sources}",
+                    ports=listed(sorted({node.address.port for node in checkup.nodes}), 20),
+                    sources="; ".join(sources),
+                )
+                fix = advice, rule_
         yield FindingDraft(
             "endpoint", problem.fact, fix, severity="warning" if problem.answer == "unknown" else None
         )

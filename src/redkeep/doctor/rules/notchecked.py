@@ -6,12 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from redkeep.doctor.registry import Need, Rule
 from redkeep.doctor.rulehelpers.addresses import vantage_text
+from redkeep.doctor.rulehelpers.admission import is_meant_to_fail
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.topology import Unreachable
 from redkeep.observe.usage.culprits import HOT_KEYS
+from redkeep.planning.placing.probes import HERE
 
 NOT_CHECKED = "not-checked"
 
@@ -147,6 +149,9 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
         return _why_missing_on_host(checkup, node, need)
     if need == "vantage":
         tried = {name: vantage.visits.get(node.address) for name, vantage in checkup.vantages.items()}
+        visit = tried.get(HERE)
+        if visit and not visit.connects and is_meant_to_fail(checkup, HERE, node.address) != "no":
+            return tr("only this computer has tried, and it cannot connect")
         return "; ".join(
             tr(
                 "from {place}: {reason}",

@@ -187,7 +187,7 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
             outcome=_describe_outcome(first),
         ),
         why=reasons.get(first.purpose, tr("servers replicate from each other through this port")),
-        fix=_security_group_fix(first.target, first.port, source_cidrs) + rest,
+        fix=security_group_fix(first.target, first.port, source_cidrs) + rest,
     )
 
 
@@ -208,7 +208,7 @@ def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
         why=tr("{why}. This matters only if allow_from includes this machine", why=why)
         if spec.allow_from
         else why,
-        fix=_security_group_fix(
+        fix=security_group_fix(
             first.target,
             first.port,
             spec.allow_from or (tr("the public addresses of this machine and of your applications"),),
@@ -216,7 +216,7 @@ def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
     )
 
 
-def _security_group_fix(target: str, port: int, sources: Collection[str]) -> str:
+def security_group_fix(target: str, port: int, sources: Collection[str]) -> str:
     addresses = ", ".join(dict.fromkeys(sources))
     return tr(
         "add to the security group of {target}: inbound, TCP, port {port}, source {addresses}",

@@ -38,6 +38,7 @@ from redkeep.planning.identity import identities, is_copy
 from redkeep.planning.memorylimit import limit_note, neighbour_note, reserve_note
 from redkeep.planning.modulemoves import staying_data
 from redkeep.planning.modules.running import module_notes
+from redkeep.planning.placing.allowfrom import unusable_entries
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.survival import shared_host_note
@@ -93,6 +94,8 @@ def plan_notes(
         yield tr("warning: {text}", text=tr("updates.reboot has no effect without updates.window"))
     if together := reboots_together(observed.facts):
         yield tr("warning: {text}", text=joined(": ", [together.text, together.advice]))
+    for text in unusable_entries(spec, state.addresses, observed.facts):
+        yield tr("warning: {text}", text=text)
     yield limit_note(spec, state.placement, observed)
     yield reserve_note(spec, state.placement, observed)
     yield neighbour_note(spec, state.placement, observed)
