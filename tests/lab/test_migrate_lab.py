@@ -149,7 +149,7 @@ def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFact
     source = (f"rediss://:old@{private}:7001", "--ca", str(tmp_path / "old.crt"))
     command = site.run.argv("migrate", *source, "--copy", *options)
     with lab.popen(command, cwd=site.run.folder, env=site.run.variables(), stderr=PIPE, text=True) as process:
-        started = any("This work runs on a12" in line for line in process.stderr)
+        started = any("may go offline" in line for line in process.stderr)
         process.kill()
     assert started
     until(lambda: "20,000 keys were copied and compared" in site.run("status").text, seconds=60)

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.live.servers import until
+
 from . import oldsystem
+from .alerted import ALERTS, BASE, alerted
 from .conftest import LabFactory
 from .site import Site, eventually
 from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
@@ -22,7 +25,7 @@ COUNT = len(KEYS) + FILLER
 SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\naccept_risk: true\n"
 
 
-def start_and_vanish(site: Site, *arguments: str) -> None:
+def start_and_vanish(site: Site, *arguments: str) -> str:
     """Kills the command as soon as it says that the hosts have taken over."""
     command, run = site.run.argv("restore", *arguments, "--yes"), site.run
     with site.lab.popen(
@@ -33,6 +36,7 @@ def start_and_vanish(site: Site, *arguments: str) -> None:
             said += line
         process.kill()
     assert "the hosts restore the keys" in said, said
+    return said
 
 
 def test_a_restore_ends_without_the_operator(fresh_lab: LabFactory, tmp_path: Path) -> None:
@@ -81,3 +85,45 @@ def test_a_restore_ends_without_the_operator(fresh_lab: LabFactory, tmp_path: Pa
         assert second.run("restore", result["kept"], "--yes", "--json").ok().json["compared"] == COUNT + 1
         with lab.inside("cli"):
             assert client.get("key:1") == "mistake"
+
+
+def test_a_restore_that_the_hosts_give_up_reaches_the_owner(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    lab = fresh_lab(HOSTS, layers=["redis"])
+    with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
+        site = shop.site
+        site.run.environment = {**site.run.environment, **CREDENTIALS, **shop.urls}
+        site.write(f"mode: sentinel\n{SETTINGS}{BACKUP}\n{ALERTS}")
+        site.apply()
+        with lab.inside("cli"):
+            eventually(site.client).mset(KEYS)
+        backup = site.run("backup", "now", "--json").ok().json["id"]
+        shop.look()
+
+        def given_up() -> list[str]:
+            return [text for text in site.status()["problems"] if "the last restore has failed" in text]
+
+        # The keys that this overwrites go to a file, so the hosts wait for a computer that has gone.
+        assert "may go offline" not in start_and_vanish(site, backup, "--keys", "key:*")
+        until(given_up, seconds=240, what="the hosts to give up")
+        assert site.status()["state"] == "degraded"
+        (alert,) = shop.look()
+        assert "the hosts have given up their work: restore did not finish" in alert
+        assert "restore did not finish: no computer was connected" in " ".join(site.run("log").text.split())
+        assert site.run("restore", "--follow").status == 4
+        assert site.status()["state"] == "ok"
+        (end,) = shop.look()
+        assert "has ended" in end
+
+        # The other hosts report it if the leader's host is off.
+        start_and_vanish(site, backup, "--keys", "key:*")
+        (leader,) = [
+            h
+            for h in HOSTS
+            if lab.exec(h, f"test -e {BASE}/jobs/restore/unseen", check=False).returncode == 0
+        ]
+        lab.power_cut(leader)
+        until(given_up, seconds=300, what="the other hosts to give up")
+        assert sum("given up their work" in text for text in shop.look()) == 1
+        assert "restore did not finish" in " ".join(site.run("log").text.split())
+        assert "given up the restore" in " ".join(site.run("restore", "--follow").stderr.split())
+        assert not given_up()

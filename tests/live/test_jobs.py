@@ -1,17 +1,21 @@
 """A job outlives the command that started it, and its end is always known."""
 
 import asyncio
+import contextlib
 import os
 import platform
 import signal
+from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from redkeep.errors import LockedError, RefusedError
+from redkeep.errors import LockedError, RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.pastevents import events_of_deployment
+from redkeep.hostscripts import script
 from redkeep.install import runtime
 from redkeep.model.events import Note, ignore
 from redkeep.planning.hostfiles.layout import Layout
@@ -33,6 +37,9 @@ async def work(request, context):
         await asyncio.sleep(0.02)
     if word == "refuse":
         raise RefusedError("no", where="here", next="later")
+    if word == "ask late":
+        context.go_on_alone()
+        context.told("answer")
     return [request["secret"], word]
 """
 
@@ -89,6 +96,41 @@ async def test_an_error_a_stop_and_a_kill_are_told_apart(job):
     os.kill(int(await asyncio.to_thread(Path(job.folder, "pid").read_text)), signal.SIGKILL)
     with pytest.raises(JobDied):
         await job.follow(ignore)
+
+
+async def test_no_question_can_follow_the_promise(job):
+    events = []
+    await job.tell("go", "ask late")
+    with pytest.raises(RedkeepError, match="has said that it needs no operator"):
+        await job.follow(events.append)
+    assert "may go offline" in events[-1].text
+
+
+@pytest.mark.parametrize(
+    ("end", "logged"),
+    [("on", ""), ("stop", ""), ("refuse", "no"), ("kill", "it was killed, or its host was restarted")],
+)
+async def test_work_that_is_given_up_is_news_until_a_command_shows_it(job, end, logged):
+    async def news():
+        shell = await job.host.run(f"{script('lib/jobs')}\njob_is_given_up '{job.folder}'", check=False)
+        assert shell.ok == (await job.look()).is_given_up
+        since, base = datetime.now(UTC) - timedelta(hours=1), job.layout.base
+        found = await events_of_deployment(job.host, "a", since, deployment="shop", base=base, user="")
+        return shell.ok, [event.text for event in found.own if event.kind != "booted"]
+
+    assert await news() == (False, [])
+    if end == "kill":
+        os.kill(int(await asyncio.to_thread(Path(job.folder, "pid").read_text)), signal.SIGKILL)
+    else:
+        await (job.stop() if end == "stop" else job.tell("go", end))
+    await job.look(wait=60)
+    lines = [f"wait did not finish: {logged}"] if logged else []
+    assert await news() == (bool(logged), lines)
+    with contextlib.suppress(RedkeepError):
+        await job.follow(ignore)
+    assert await news() == (False, lines)
+    await start(job)
+    assert await news() == (False, lines)
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the bundled Python is for x86_64")

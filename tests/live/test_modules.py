@@ -32,7 +32,7 @@ def test_a_snapshot_with_data_of_a_module_is_not_called_damaged(tmp_path, entry)
 def test_the_writes_of_a_module_count_as_writes(tmp_path):
     async def count(port):
         async with primaries_at_url(f"redis://127.0.0.1:{port}", Access()) as target:
-            return await write_commands(target)
+            return sum(each["writes"] for each in (await write_commands(target)).values())
 
     with running(available()[-1], tmp_path / "server", f"loadmodule {SEARCH}\n") as server:
         for command in ("SET a 1", "FT.SUGADD words hello 1", "FT.SUGLEN words"):

@@ -131,6 +131,8 @@ def _remarks(result: Restored, options: RestoreOptions) -> Iterator[str]:
             "late for the safety copy, and were deleted with the old keys.",
             count=result.unsaved_writes,
         )
+    if options.replaces_all:
+        yield tr("Restart workers that have stopped on the error NOPERM during the restore.")
 
 
 def _keys(count: int) -> str:

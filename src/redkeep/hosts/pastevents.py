@@ -95,6 +95,8 @@ def _parse(host: str, sections: Sequence[tuple[str, list[str]]], names: Mapping[
             own += _drills(host, lines)
         elif source == "window":
             own += _window_events(host, lines)
+        elif source == "jobs":
+            own += _failed_jobs(host, lines)
         elif source == "log":
             by_node[name] += server_events(name, _in_order(lines), utc_offset)
         elif source == "journal" and lines:
@@ -144,3 +146,13 @@ def _window_events(host: str, lines: Sequence[str]) -> Iterator[LogEvent]:
             at, scope, text = line.split(" ", 2)
             subject = "deployment" if scope == "all" else host
             yield LogEvent(datetime.fromtimestamp(float(at), UTC), subject, recognized(text[:1000]), "window")
+
+
+def _failed_jobs(host: str, lines: Sequence[str]) -> Iterator[LogEvent]:
+    """Reads the lines of ``log_failure`` in run/jobs/worker.py. That of a killed job has no reason."""
+    for line in lines:
+        with suppress(ValueError, OverflowError, OSError):
+            at, job, *reason = line.split(" ", 2)
+            why = recognized(reason[0][:1000]) if reason else tr("it was killed, or its host was restarted")
+            text = tr("{job} did not finish: {reason}", job=job, reason=why)
+            yield LogEvent(datetime.fromtimestamp(float(at), UTC), host, text)

@@ -177,9 +177,39 @@ def test_busy_applications_are_reported_and_never_see_a_part_of_the_keys(site, s
         stop.set()
         writer.join()
     assert "applications are writing" in result.ok().stderr
+    said = " ".join(result.stderr.split())
+    assert said.index("applications are writing") < said.index("backing up") < said.index("may go offline")
     assert "too late for the safety copy" in result.text
     assert sizes | {client.dbsize()} == {2501, 2001}
     assert server.acl_list() == users
+
+
+@pytest.mark.parametrize("jobs", [0, 100_000])
+def test_a_worker_writes_only_if_it_gets_jobs(site, server, jobs):
+    fill(server, "cart", 5)
+    backup = back_up(site)
+    if jobs:
+        server.rpush("queue", *range(jobs))
+    stop, client = threading.Event(), site.client()
+
+    def work():
+        with contextlib.suppress(redis.exceptions.NoPermissionError):
+            while not stop.wait(0.005):
+                client.brpop("queue", 0.01)
+                client.rpop("another queue")
+
+    worker = threading.Thread(target=work)
+    worker.start()
+    try:
+        said = " ".join(site.run("restore", backup, "--yes").ok().transcript.split())
+    finally:
+        stop.set()
+        worker.join()
+    assert ("applications are writing" in said, "Applications were writing" in said) == (
+        bool(jobs),
+        bool(jobs),
+    ), said
+    assert "Restart workers that have stopped on the error NOPERM" in said
 
 
 def test_test_writes_are_not_taken_for_an_application(site, server):

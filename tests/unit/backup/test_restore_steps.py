@@ -48,7 +48,6 @@ def restore(
         done.append(record["stage"] if record else "ended")
 
     for name in (
-        "write_commands",
         "evicted_keys",
         "modules_of",
         "full_primaries",
@@ -58,6 +57,7 @@ def restore(
         monkeypatch.setattr(steps, name, AsyncMock(return_value=0))
     for name in ("close_deployment", "_flush", "wait_for_replicas", "open_deployment_again"):
         monkeypatch.setattr(steps, name, step(name.strip("_").partition("_")[0]))
+    monkeypatch.setattr(steps, "write_commands", AsyncMock(return_value={}))
     monkeypatch.setattr(steps, "is_closed", AsyncMock(return_value=closed))
     monkeypatch.setattr(steps, "extra_room", lambda _: contextlib.nullcontext())
     monkeypatch.setattr(Guards, "check", step("check"))
@@ -74,7 +74,7 @@ def restore(
         "earlier_copy": "",
         "later_copies": None,
         "owner": None,
-        "writes_before": 0,
+        "writes_before": {},
     }
     whole = RestorePlan(
         GOOD, replace(OPTIONS, **options or {}), ["id"], "", "/f", settings={}, **defaults | plan

@@ -33,7 +33,7 @@ from redkeep.backup.restore.request import Restored, RestoreOptions, RestorePlan
 from redkeep.backup.restore.steps import not_recorded
 from redkeep.backup.safetycopy import still_exists
 from redkeep.errors import LockedError, RedkeepError
-from redkeep.keys.activity import write_commands
+from redkeep.keys.activity import WriteCounts, write_commands
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
 from redkeep.messages import tr
 from redkeep.model.advice import Run, about
@@ -88,7 +88,8 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
         if options.into:
             other = await enter(open_deployment(*options.into, save_state=True, approve=approve))
             into = Side(other, await begin_change(other, command))
-        deployment, target, writes_before = into.deployment, None, 0
+        deployment, target = into.deployment, None
+        writes_before: WriteCounts = {}
         if not options.out:
             target = await _connect(stack, deployment)
             resumed = continues(deployment, chosen, options)
@@ -155,15 +156,7 @@ async def _on_hosts(
 ) -> Restored:
     deployment, options = into.deployment, plan.options
     leader, *others = await start_on_hosts(origin, into, target, plan, started, emit)
-    needs_file = options.saves_matching_keys or (
-        options.replaces_all and options.safety_copy and not plan.has_store
-    )
-    offline = (
-        tr("the hosts restore the keys; this computer may go offline once the current keys are saved on it")
-        if needs_file
-        else tr("the hosts restore the keys; this computer may go offline meanwhile")
-    )
-    emit(Note(offline))
+    emit(Note(tr("the hosts restore the keys. Stay connected for now: they might have a question")))
     emit(Note(tr("to follow from any computer: {command}", command=follow_command(deployment))))
     try:
         return await follow(deployment, leader, options, approve, emit, others)
@@ -172,7 +165,7 @@ async def _on_hosts(
 
 
 async def _plan(
-    origin: Side, into: Side, chosen: Backup, options: RestoreOptions, writes_before: int, emit: Emit
+    origin: Side, into: Side, chosen: Backup, options: RestoreOptions, writes_before: WriteCounts, emit: Emit
 ) -> RestorePlan:
     """Call this with the lock held: it reads the record of an interrupted restore, and prepares the hosts."""
     deployment, absent = into.deployment, {} if options.out else absent_hosts(into.state)

@@ -262,6 +262,7 @@ async def stop(spec: Spec, file: Path, *, approve: Approve) -> Stopped:
             await leader.mark_seen()
             view = await leader.look()
         await asyncio.gather(*(job.stop() for job in jobs))
+        await _mark_all_seen(deployment)
         await deployment.unfinished.read()
         step, completed = next_step(deployment.unfinished.requests, Facts()), view.result is not None
         filled = is_filled(deployment.unfinished.requests)
@@ -302,6 +303,13 @@ async def _require_restore(deployment: Session) -> tuple[Job, JobView]:
     found = await last_restore(deployment)
     if not deployment.fleet.reachable_hosts:
         raise next(iter(deployment.fleet.failed.values()))
+    if not found:
+        views = await asyncio.gather(*(job.look() for job in _jobs(deployment)))
+        if error := next((view.error for view in views if view.is_given_up), None):
+            await _mark_all_seen(deployment)
+            error.what = tr("the hosts have given up the restore: {reason}", reason=error.what)
+            error.next = tr("to see whether a restore is unfinished: {status}", status=Run("status"))
+            raise error
     unknown = deployment.fleet.failed.keys() - set(found[1].about.get("absent", ()) if found else ())
     if unknown and not (found and found[1].running):
         raise RefusedError(
@@ -335,3 +343,10 @@ async def _end(deployment: Session, leader: Job, others: Sequence[Job], *, faile
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_END_SECONDS):
             await asyncio.gather(leader.mark_seen(), *endings, return_exceptions=True)
+            if failed:
+                await _mark_all_seen(deployment)
+
+
+async def _mark_all_seen(deployment: Session) -> None:
+    """Jobs that have lost their leader report that too."""
+    await asyncio.gather(*(job.mark_seen() for job in _jobs(deployment)), return_exceptions=True)

@@ -12,6 +12,7 @@ from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
 from redkeep.backup.expired import FOREVER
 from redkeep.backup.modules import modules_json
 from redkeep.backup.owners import Owner
+from redkeep.keys.activity import WriteCounts
 from redkeep.keys.comparing import Difference
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
@@ -125,7 +126,7 @@ class RestorePlan(Value):
     #: the record of the owner to store at the end, if it changes
     owner: Owner | None
     #: the result of ``write_commands`` when the user confirmed
-    writes_before: int
+    writes_before: WriteCounts
     #: after an interrupted restore: the settings that it might have changed on the servers, with their proper values
     settings: Mapping[str, str]
     #: the result of ``absent_hosts``

@@ -23,7 +23,7 @@ from redkeep.backup.restore.closing import (
 from redkeep.backup.restore.guards import MORE_MEMORY_TO_CONTINUE, Examination, Guards
 from redkeep.backup.restore.request import Copied, Restored, RestorePlan, SavedFile
 from redkeep.errors import RedkeepError, RefusedError, WireError
-from redkeep.keys.activity import write_commands
+from redkeep.keys.activity import write_commands, writes_between
 from redkeep.keys.flushing import flush_all
 from redkeep.keys.moduledata import modules_of
 from redkeep.keys.primaries import Primaries, Primary
@@ -70,7 +70,7 @@ class Place(Records, Protocol):
         """Saves the keys that the restore replaces on the operator's computer. Raises ``RefusedError``."""
 
     def begin(self) -> None:
-        """Called before the first change of the deployment."""
+        """Called before the first change of the deployment. No question and no ``save_to_file`` may follow."""
 
     async def leave_behind(self) -> None:
         """Records on the other hosts that the absent ones miss this restore, and calls ``start_guard`` there."""
@@ -95,7 +95,7 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
     found = await place.examine()
     limit = plan.settings.get("maxmemory")
     guards = Guards(target, chosen, options, found, int(limit) if limit else None)
-    await guards.check(await write_commands(target) - plan.writes_before, place.approve, emit)
+    await guards.check(writes_between(plan.writes_before, await write_commands(target)), place.approve, emit)
 
     matching_before = 0
     if options.replaces_all:
@@ -233,9 +233,14 @@ async def _replace_all(
     try:
         await place.close_files(True)
         replicas = await close_deployment(target)
+        closed = await write_commands(
+            target
+        )  # the deletion counts as changes, which would make polls look like writes
         await _flush(target)
         await reset_settings(target, plan.settings)
-        result.unsaved_writes = max(0, await write_commands(target) - writes_before)
+        result.unsaved_writes = writes_between(writes_before, closed) + writes_between(
+            closed, await write_commands(target), polls=False
+        )
         place.journal(tr("deleted all keys, to restore {backup}", backup=plan.backup.id))
         if result.loaded_files:
             copied, found.counts = await place.load()

@@ -107,9 +107,9 @@ def restore(
 
     Example: redkeep restore 20261222-193624
 
-    Redkeep first saves the current keys, so that you can undo the restore. The hosts do the work, and
-    continue if this computer goes offline. Applications are refused until all keys are back. Primaries restart to load
-    a large backup. The backup may come from a deployment with another mode or number of shards.
+    Redkeep first saves the current keys, so that you can undo the restore. The hosts do the work. Stay connected until
+    the command says that this computer may go offline. Applications are refused until all keys are back.
+    Primaries restart to load a large backup. The backup may come from a deployment with another mode or number of shards.
 
     If the deployment file has a backup schedule (the key 'every'), Redkeep also stores the writes between two backups.
     Use --at to restore the data of a given time. Without --at, you get the data from the time of the backup.

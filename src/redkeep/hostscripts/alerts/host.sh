@@ -117,11 +117,19 @@ look_at_backups() {
     fi
 }
 
+look_at_jobs() {
+    local job
+    for job in "$BASE"/jobs/*; do
+        if job_is_given_up "$job"; then echo "work-given-up ${job##*/} $HOST"; fi
+    done
+}
+
 # look_at_host LINES
 look_at_host() {
     local servers=("$BASE"/[0-9]*)
     look_at_disks "$1"
     look_at_memory
+    look_at_jobs
     if [ "$BACKUP_EVERY" != 0 ] && [ -d "${servers[0]}" ]; then look_at_backups "$1"; fi
 }
 

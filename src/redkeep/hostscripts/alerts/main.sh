@@ -29,6 +29,8 @@ set -u
 
 #include lib/programs.sh
 
+#include lib/jobs.sh
+
 #include alerts/lines.sh
 
 #include alerts/servers.sh
@@ -66,7 +68,7 @@ look() {
     forget_durations
     LOOK=$(look_at_servers) || exit 1
     LOOK+=$'\n'$(look_at_host "$LOOK")
-    if is_migrating; then LOOK=$(grep -E '^(node-down|disk-full) ' <<<"$LOOK"); fi
+    if is_migrating; then LOOK=$(grep -E '^(node-down|disk-full|work-given-up) ' <<<"$LOOK"); fi
     NEWS=$(differences "$SEEN" "$LOOK")
 }
 

@@ -3,6 +3,7 @@
 # Standard input has two lines: the job's public record, and its request. PYTHON runs it, with MODULES as its path.
 # LAUNCH is the command that starts a transient unit, or is empty on a host without systemd.
 # HAS_ABOUT is empty for a job that only helps another one, so that no operator needs to see its end.
+#include lib/jobs.sh
 set -e
 umask 077
 mkdir -p "$FOLDER/work"
@@ -10,6 +11,7 @@ cd "$FOLDER"
 exec 8>>starting
 flock -w 60 8
 flock -w 1 running true || exit 4 # look.sh holds this lock only for an instant
+print_if_killed "$FOLDER" >>../log || true
 rm -f pid about state events told-* log unseen
 cat >request
 : >events

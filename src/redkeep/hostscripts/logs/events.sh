@@ -7,6 +7,7 @@
 # Other variables: SINCE (Unix time), TAIL_BYTES (read from each log), and the filters LIFE, OTHER and OF_UNIT.
 #include lib/asuser.sh
 #include lib/clock.sh
+#include lib/jobs.sh
 PATH="$PATH:/usr/sbin:/sbin"
 
 # In the sections of logs, keeps the newest matching lines, the client in a crash report, and the last line of a process
@@ -81,6 +82,9 @@ if [ -n "$BASE" ]; then
     tail -n 200 "$BASE/drills" 2>/dev/null
     echo "${MARK}window"
     cat "$BASE/window/log" 2>/dev/null
+    echo "${MARK}jobs"
+    tail -n 200 "$BASE/jobs/log" 2>/dev/null
+    for job in "$BASE"/jobs/*; do print_if_killed "$job"; done
 fi
 {
     for data in "$BASE"/*[0-9]/data; do

@@ -36,11 +36,14 @@ _GUARD_POLL_SECONDS = 0.25
 
 async def work(request: Json, context: JobContext) -> Json:
     gc.set_threshold(100_000, 20, 20)  # with the default, each batch of keys starts several collections
+    if request["alone"]:
+        context.go_on_alone()
     steps, guard = asyncio.create_task(_run_steps(request, context)), asyncio.create_task(_guard(request))
     try:
         await asyncio.wait([steps, guard], return_when=asyncio.FIRST_COMPLETED)
         if steps.done():
             return steps.result()
+        context.mark_unseen(False)  # a command has caused this end
         raise JobStopped(guard.result(), where=request["server"], next=Run("status"))
     finally:
         for task in (steps, guard):

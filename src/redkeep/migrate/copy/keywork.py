@@ -149,6 +149,7 @@ class KeyWork:
         login = ("source", "node", "user", "password", "clear_text", "certificates")
         request = {
             "call": call,
+            "alone": bool(self._about),
             "old": old,
             "login": {name: value for name, value in asdict(sides.migration).items() if name in login},
             "new": describe_servers(deployment, state, sides.new_node.host),
@@ -163,7 +164,7 @@ class KeyWork:
         self._views = self._job.watch(sides.emit)
         if self._about:
             note = tr(
-                "This work runs on {host}, and goes on if you interrupt this command.",
+                "This work runs on {host}.",
                 host=sides.new_node.host,
             )
             sides.emit(Note(note))

@@ -378,6 +378,21 @@ TROUBLES: dict[Kind, TroubleKind] = {
     "port-blocked": TroubleKind(_ONLY_THE_FILE),
     "removed-host-runs": TroubleKind(_ONLY_THE_FILE, explained_by=_OWN_RULE),
     "restore-unfinished": TroubleKind(_OPERATOR_KNOWS, is_serious=True, code="NOPERM"),
+    "work-given-up": TroubleKind(
+        Alert(
+            "work-given-up",
+            "restore c",
+            lambda job, host: tr(
+                "the hosts have given up their work: {job} did not finish on {host}", job=job, host=host
+            ),
+            lambda jobs: tr("The notice that {jobs} did not finish has ended", jobs=jobs),
+            subject="none",
+            is_local=True,
+            is_repeated=False,
+            noticed_within_s=200,
+        ),
+        why=tr("The restore has not taken place, or not completely."),
+    ),
     "host-behind": TroubleKind(_OPERATOR_KNOWS, follows=_DOWN),
     "old-access": TroubleKind(_OPERATOR_KNOWS, is_serious=True),
     "host-outdated": TroubleKind(_OPERATOR_KNOWS),

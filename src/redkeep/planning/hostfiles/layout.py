@@ -159,7 +159,8 @@ class Layout(Value):
     secrets = _Path("{base}/secrets.json")
     #: What an interrupted command was asked to do, readable only by root; see ``state/unfinished.py``.
     unfinished = _Path("{base}/unfinished.json")
-    #: Exists from the start of a restore that this host leads, until a command has shown its end (``run/jobs/``).
+    #: Exists from the start of a restore that this host leads, or from the loss of its leader,
+    #: until a command has shown its end (``run/jobs/``).
     unseen_restore = _Path("{base}/jobs/restore/unseen")
     #: Exist after a restore that a host has missed; see ``hostscripts/outdated.sh``.
     outdated = _Path("{base}/outdated")

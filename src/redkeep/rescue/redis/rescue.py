@@ -20,7 +20,7 @@ from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, ReplyError, UnreadableData, UsageError, WireError
 from redkeep.install import bundled
-from redkeep.keys.activity import write_commands
+from redkeep.keys.activity import WriteCounts, write_commands, writes_between
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.datafiles.loading import LoadState, load_readable
@@ -412,7 +412,7 @@ async def _import_keys(
     # RESTORE verifies a checksum. If such a key differs while others write, and none was evicted, they have changed it.
     changed = 0
     if before and 0 < counts["confirmed"] == compared.different and (after := await _activity(target)):
-        changed = compared.different if after[0] > before[0] and after[1] == before[1] else 0
+        changed = compared.different if writes_between(before[0], after[0]) and after[1] == before[1] else 0
     if copied.same:
         emit(Note(tr("{count:,} keys were there already, with the same value", count=copied.same)))
     report = {
@@ -444,7 +444,7 @@ async def _import_keys(
     return report
 
 
-async def _activity(target: Primaries) -> tuple[int, int] | None:
+async def _activity(target: Primaries) -> tuple[WriteCounts, int] | None:
     """Returns the numbers of write commands other than RESTORE, and of evictions, if the target reports them."""
     try:
         return await write_commands(target, without=("restore",)), await evicted_keys(target)

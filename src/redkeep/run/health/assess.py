@@ -73,6 +73,7 @@ from redkeep.run.health.postponed import Postponing, ask_door
 from redkeep.run.health.proxies import proxy_conditions
 from redkeep.run.health.replicalag import lag_conditions
 from redkeep.run.health.verdict import verdict
+from redkeep.run.jobs.lastrestore import given_up_conditions
 from redkeep.run.migration.job import with_first_step
 from redkeep.run.migration.observing import migration_facts
 from redkeep.run.olderfile import older_file_risk
@@ -161,6 +162,7 @@ async def assess(
         name, advice = tr("removed hosts run no servers"), Advice(tr("To stop them"), Run("apply"))
         conditions.append(Condition("deployment", name, "no", "removed-host-runs", fact, (advice,)))
     conditions += _change_conditions(deployment, state, migration)
+    conditions += await given_up_conditions(deployment, state)
     if (
         all(c.answer == "yes" for c in of_machines)
         and len(parts := await sides_of(fleet, state, conditions)) > 1

@@ -65,6 +65,11 @@ class JobView(Value):
     #: what the job waits for, and for how many seconds it has
     waiting: tuple[str, float] = ("", 0.0)
 
+    @property
+    def is_given_up(self) -> bool:
+        """The same as ``job_is_given_up`` in hostscripts/lib/jobs.sh."""
+        return self.error is not None and not (self.running or self.seen)
+
 
 class Job(Value):
     """A host runs at most one job with this name for a deployment, and keeps the result of the last one."""
@@ -178,6 +183,8 @@ class Job(Value):
             if view.running and view.ended:  # its process is about to exit, and may still hold a lock
                 await self.look(offset=view.offset, wait=30)
                 view = replace(view, running=False)
+            if view.is_given_up:  # the caller shows the error
+                await self.mark_seen()
             yield view
             if not view.running:
                 return

@@ -148,15 +148,17 @@ class Member:
         self.message |= answer | {"done": call["number"]}
 
     async def serve(self, board: Board, leader: str) -> None:
-        """Returns when the leader has ended or died. A call that runs then is cancelled."""
+        """Returns when the leader has ended, and raises ``JobDied`` if it has died. A call that runs then is cancelled."""
         deadline, number = time.monotonic() + _LEADER_SECONDS, 0
         async with _running() as start:
             work, since = None, time.monotonic()
             while True:
                 await board.post(self.message)
                 call = (await board.read([leader])).get(leader)
-                if call == _END or (call is None and (number or time.monotonic() > deadline)):
+                if call == _END:
                     return
+                if call is None and (number or time.monotonic() > deadline):
+                    raise _died([leader])
                 if call and board.me in call.get("leave", ()):
                     return
                 if call and call.get("number", 0) > number:
@@ -222,11 +224,7 @@ class Leader:
     async def _read(self) -> dict[str, Any]:
         messages = await self._board.read(self._others) if self._board else {}
         if missing := [name for name in self._others if name not in messages]:
-            raise JobDied(
-                tr("a host has stopped working: it was restarted or cut off, or its job was killed"),
-                where=", ".join(missing),
-                next=tr("when {status} reaches all hosts, run the same command again", status=Run("status")),
-            )
+            raise _died(missing)
         return messages
 
     def _show(self, messages: Mapping[str, Any]) -> None:
@@ -255,6 +253,14 @@ class Leader:
                 left = (now - (began or now)) * (total - done) / done
                 unit = f"{bars[0][2]}  " + tr("{seconds:.0f} s left", seconds=left)
                 self._emit(Progress(label, done, total, unit))
+
+
+def _died(names: Collection[str]) -> JobDied:
+    return JobDied(
+        tr("a host has stopped working: it was restarted or cut off, or its job was killed"),
+        where=", ".join(names),
+        next=tr("when {status} reaches all hosts, run the same command again", status=Run("status")),
+    )
 
 
 async def _pause(work: asyncio.Task[None] | None, since: float) -> None:

@@ -7,8 +7,9 @@
 | ``events`` | one line for each note and each finished progress bar, and a last line with the result or the error |
 | ``state`` | the current progress and wait, and what the job has reported last |
 | ``told-NAME`` | a message from the operator |
-| ``unseen`` | if the job has a description: exists until a command has shown its end |
+| ``unseen`` | if the job has a description, or has lost its leader: exists until a command has shown its end |
 | ``work/`` | the function's own files |
+| ``../log`` | for ``redkeep log``: the time, the name and the error of each such job that has failed |
 """
 
 from __future__ import annotations
@@ -49,6 +50,21 @@ class JobContext:
         self.folder = root / "work"
         self._state: dict[str, Any] = {}
         self._waits: dict[int, Waiting] = {}
+        self._is_alone = False
+
+    def go_on_alone(self) -> None:
+        """Tells the operator that the computer may go offline. Only this function says so, and ``told`` then fails."""
+        if not self._is_alone:
+            self._is_alone = True
+            self.emit(Note(tr("the hosts finish this work by themselves; this computer may go offline")))
+
+    def mark_unseen(self, is_unseen: bool = True) -> None:
+        """Decides whether an error of this job is news for ``status``, ``log`` and the alerts."""
+        with contextlib.suppress(OSError):
+            if is_unseen:
+                (self._root / "unseen").touch()
+            else:
+                (self._root / "unseen").unlink()
 
     def emit(self, event: Event) -> None:
         if isinstance(event, Note):
@@ -69,7 +85,9 @@ class JobContext:
         self._update(reported=value)
 
     def told(self, name: str) -> Any:
-        """Returns the value of the last ``Job.tell`` with this name, or ``None``."""
+        """Returns the value of the last ``Job.tell`` with this name, or ``None``. Every answer comes this way."""
+        if self._is_alone:
+            raise RuntimeError(f"the job waits for {name}, but has said that it needs no operator")
         try:
             return json.loads((self._root / f"told-{name}").read_bytes())
         except FileNotFoundError:
@@ -82,6 +100,14 @@ class JobContext:
             if "ended" in record:
                 file.flush()
                 os.fsync(file.fileno())
+
+    def log_failure(self, reason: str) -> None:
+        if (self._root / "unseen").exists():
+            with (
+                contextlib.suppress(OSError),
+                self._root.with_name("log").open("a", encoding="utf-8") as file,
+            ):
+                file.write(f"{time.time():.0f} {self._root.name} {' '.join(reason.split())}\n")
 
     def _update(self, **changes: Any) -> None:
         self._state |= changes
@@ -164,6 +190,8 @@ def main() -> None:
                 f"{type(error).__name__}: {error}", where=f"{where}: {root}/log", next=cause
             )
             ending = {"error": error_as_json(failure)}
+        if "error" in ending:
+            context.log_failure(ending["error"]["what"])
         context.append(ending | {"ended": time.time()})
 
 

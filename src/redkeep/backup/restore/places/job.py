@@ -98,7 +98,12 @@ async def work(request: dict[str, Any], context: JobContext) -> Any:
         leader, *others = request["team"]
         if board and request["me"] != leader:
             context.report({"joined": True})
-            return await member.serve(board, leader)
+            try:
+                return await member.serve(board, leader)
+            except RedkeepError:
+                if request["record"]:  # the leader's host might be off, and cannot report that
+                    context.mark_unseen()
+                raise
         team = Leader(member, board, others, context.emit)
         if GUEST in request["users"].values():
             stack.push_async_callback(remove_guest, target)
@@ -412,7 +417,9 @@ class _Hosts:
                     "no computer was connected to tell the hosts {subject}; nothing was changed",
                     subject=subject,
                 ),
-                next=tr("run the same command again, and stay connected until keys are copied"),
+                next=tr(
+                    "run the same command again, and stay connected until it says that this computer may go offline"
+                ),
             )
         answer = self._context.told(key)
         self._report(question=None)
@@ -423,6 +430,7 @@ class _Hosts:
     def begin(self) -> None:
         self._end_if_cancelled()
         self._report(begun=True)
+        self._context.go_on_alone()
 
     async def put_request(self, request: dict[str, Any] | None) -> None:
         guests = [name for name, user in self._request["users"].items() if user == GUEST]
