@@ -174,3 +174,33 @@ def test_new_and_removed_hosts_change_the_rules_of_the_others(fresh_lab: LabFact
     assert lab["a13"].private not in rules
     assert "redkeep" not in lab.exec("a13", "ufw show added").stdout
     assert site.apply()["steps"] == []
+
+
+@pytest.mark.timeout(600)
+def test_our_chain_goes_when_ufw_takes_the_place_of_iptables(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    lab = start(fresh_lab, "iptables", "a11", "a12", "a13")
+    site, address = Site.at(lab, tmp_path), lab["a11"].private
+    switch_on(lab, "a11", "iptables")
+    site.write(f"mode: standalone\n{ENGINE}", only=["a11"])
+    site.apply()
+
+    # While the owner's earlier rules still reject everything, applications need our chain.
+    switch_on(lab, "a11", "ufw")
+    site.apply()
+    assert reaches(lab, "a13", address)
+
+    reject = "iptables -D INPUT -j REJECT --reject-with icmp-host-prohibited"
+    lab.exec(
+        "a11", f"systemctl disable -q iptables.service; {reject}; ufw insert 1 deny from {lab['a13'].private}"
+    )
+    assert reaches(lab, "a13", address)  # our chain is ahead of the ban
+    assert site.status()["state"] == "degraded"
+    assert [step["action"] for step in site.apply()["steps"]] == ["close-ports"]
+    for _ in range(2):
+        assert "REDKEEP-OPEN" not in lab.exec("a11", "iptables -S").stdout
+        assert (reaches(lab, "a12", address), reaches(lab, "a13", address)) == (True, False)
+        lab.shut_down("a11")
+        lab.power_on("a11")
+        lab.wait_ready("a11")
+        site.wait_ok(60)
+    assert site.apply()["steps"] == []

@@ -108,3 +108,16 @@ def test_apply_closes_connections_leaked_from_a_host_of_the_deployment(
     finally:
         leaking.kill()
         leaking.wait()
+
+
+def test_cli_names_the_host_that_is_off(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    lab = fresh_lab(["a11", "a12"])
+    site = Site.at(lab, tmp_path)
+    site.write("mode: standalone\nreplicas: 1\nengine: {source: package}")
+    site.apply()
+    lab.exec("a12", "systemctl stop redkeep-shop-6379")
+    stopped = site.run("cli", "a12", "PING")
+    assert stopped.status == 1
+    assert "a12:6379 cannot be reached" in stopped.stderr
+    lab.power_cut("a12")
+    site.run("cli", "a12", "PING").error(1, "a12:6379 cannot be reached", "redkeep status")

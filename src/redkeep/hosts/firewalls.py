@@ -51,14 +51,17 @@ def parse_firewalls(
     if "ufw" in parts:
         zone = Zone("", tuple(_ufw_rules(parts["ufw"], own.comment)))
         found.append(HostFirewall("ufw", (zone,), "", interfaces))
-    rules = [
-        rule
-        for program, anywhere in zip(("iptables", "ip6tables"), _ANYWHERE, strict=True)
-        for rule in _iptables_rules(
-            parts.get(program, ()), anywhere, own.chain, at_boot=own.unit in enabled_units
-        )
-    ]
-    if any(rule.own or not rule.allows for rule in rules):
+    rules: list[FirewallRule] = []
+    for program, anywhere in zip(("iptables", "ip6tables"), _ANYWHERE, strict=True):
+        # ufw sets the policy, and its own rules come before that.
+        listed = [line for line in parts.get(program, ()) if not ("ufw" in parts and line.startswith("-P "))]
+        rules += _iptables_rules(listed, anywhere, own.chain, at_boot=own.unit in enabled_units)
+    if "earlier" in parts and all(rule.allows or rule.ban for rule in rules):
+        # The script counts, because its unit loads it again at the next boot.
+        stored = [f"-A INPUT -j {own.chain}", *parts["earlier"]]
+        zone = Zone("", tuple(_iptables_rules(stored, _ANYWHERE[0], own.chain, at_boot=True)))
+        found.append(HostFirewall("iptables", (zone,), "", interfaces, is_replaced=True))
+    elif any(rule.own or not rule.allows for rule in rules):
         found.append(HostFirewall("iptables", (Zone("", tuple(rules)),), "", interfaces))
     if parts.get("nftables"):
         found.append(HostFirewall("nftables"))

@@ -74,6 +74,8 @@ class HostFirewall(Value):
     default_zone: str = ""
     #: address of the host -> its interface
     interfaces: Mapping[str, str] = field(default_factory=dict)
+    #: whether ufw or firewalld has taken its place, so that Redkeep's chain would only bypass their rules
+    is_replaced: bool = False
 
 
 def contains(outer: str, inner: str) -> bool:

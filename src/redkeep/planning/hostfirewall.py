@@ -35,6 +35,8 @@ class FirewallChanges(Value):
     banned: tuple[tuple[Opening, str], ...]
     #: ports that the owner has opened for some applications; without ``allow_from``, Redkeep adds no others
     left_to_owner: tuple[int, ...]
+    #: see ``HostFirewall``
+    is_replaced: bool = False
 
     def opens(self, source: str, port: int) -> bool:
         return any(rule.admits(source, port) for rule in self.to_open)
@@ -139,6 +141,11 @@ def _source_text(source: str) -> str:
 
 def changes_in(firewall: HostFirewall, openings: Sequence[Opening], bound: set[str]) -> FirewallChanges:
     """``bound`` has the addresses at which the programs listen."""
+    if firewall.is_replaced:
+        all_own = (
+            PortRule("", r.source, r.ports[0], r.interface) for r in firewall.zones[0].rules if r.ports
+        )
+        return FirewallChanges(firewall.kind, (), tuple(all_own), (), (), (), is_replaced=True)
     by_source = _changes_by_source(firewall, [o for o in openings if not o.interface], bound)
     if firewall.kind == "firewalld":  # Docker puts its bridges into a zone that accepts everything
         return by_source

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import EngineError, HostError, RefusedError, ReplyError
+from redkeep.errors import EngineError, HostError, HostUnreachable, RefusedError, ReplyError
 from redkeep.hosts.base import Host, Streams
 from redkeep.hosts.sessions import Sessions
 from redkeep.install import bundled
@@ -85,6 +85,15 @@ async def cli(
                 spare.append(streams)
             else:
                 streams[1].close()
+        if error := deployment.fleet.failed.get(node.host):
+            raise HostUnreachable(
+                tr("{node} cannot be reached: {reason}", node=node.name, reason=error.what),
+                where=error.where,
+                next=tr(
+                    "start that host, or name another node. To see which ones answer: {status}",
+                    status=Run("status"),
+                ),
+            )
         if isinstance(view := state.observed.nodes.get(node.name), Unreachable) and view.kind == "timeout":
             emit(
                 Note(
@@ -109,7 +118,11 @@ async def cli(
 
         @asynccontextmanager
         async def client(node: DesiredNode, stdin: int | None = None) -> AsyncIterator[Process]:
-            async with _relay(deployment.fleet.hosts[node.host], node.port, spare) as port:
+            def report(error: Exception) -> None:
+                reason = error.what if isinstance(error, HostError) else str(error) or type(error).__name__
+                emit(Note(tr("{node} cannot be reached: {reason}", node=node.name, reason=reason)))
+
+            async with _relay(deployment.fleet.hosts[node.host], node.port, spare, report) as port:
                 process = await asyncio.create_subprocess_exec(
                     program,
                     *("-h", "127.0.0.1", "-p", str(port), *options, *command),
@@ -213,7 +226,9 @@ async def _connect(host: Host, port: int) -> tuple[str, Streams]:
 
 
 @asynccontextmanager
-async def _relay(host: Host, port: int, spare: list[Streams]) -> AsyncIterator[int]:
+async def _relay(
+    host: Host, port: int, spare: list[Streams], report: Callable[[Exception], None]
+) -> AsyncIterator[int]:
     """Yields a local port that is forwarded to ``port`` on the host's loopback address. Uses ``spare`` up first."""
 
     async def copy(reader: Any, writer: Any) -> None:
@@ -226,7 +241,8 @@ async def _relay(host: Host, port: int, spare: list[Streams]) -> AsyncIterator[i
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             remote_reader, remote_writer = spare.pop() if spare else (await _connect(host, port))[1]
-        except (OSError, HostError):
+        except (OSError, HostError) as error:
+            report(error)  # the client says only "I/O error"
             writer.close()
             return
         await asyncio.gather(copy(reader, remote_writer), copy(remote_reader, writer))

@@ -1,8 +1,10 @@
 """Old servers as owners have them: in a container, with a module, or behind a cloud's proxy."""
 
+import re
 import shutil
 import ssl
 import subprocess
+from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
@@ -13,7 +15,7 @@ from tests.live.doctor.test_rules_access import _MODULE
 from tests.live.migrate.managed import SERVICES, Service, proxy
 from tests.live.migrate.test_guards import OLD, attempt, fill
 from tests.live.migrate.test_migrate import migrate
-from tests.live.servers import free_port, running
+from tests.live.servers import free_port, running, until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -53,6 +55,29 @@ def test_a_second_source_is_saved_by_the_printed_command(empty, tmp_path):
         attempt(empty, f"127.0.0.1:{old.port}").error(
             4, f"redis-cli -h 127.0.0.1 -p {old.port} --rdb old.rdb"
         )
+
+
+def test_the_printed_commands_save_every_primary_of_a_cluster(empty, tmp_path):
+    empty.admin(empty.port).set("first", "source")
+    with ExitStack() as stack:
+        nodes = [
+            stack.enter_context(running(OLD, tmp_path / str(n), "cluster-enabled yes\n")) for n in range(2)
+        ]
+        first, second = (node.client() for node in nodes)
+        first.execute_command("CLUSTER", "ADDSLOTS", *range(8000))
+        second.execute_command("CLUSTER", "ADDSLOTS", *range(8000, 16384))
+        first.execute_command("CLUSTER", "MEET", "127.0.0.1", nodes[1].port)
+        until(
+            lambda: all(
+                "cluster_state:ok" in str(each.execute_command("CLUSTER", "INFO")) for each in (first, second)
+            )
+        )
+        advice = attempt(empty, f"127.0.0.1:{nodes[0].port}").error(4, "has keys already")[2]
+    saved = re.findall(r"-p (\d+) --rdb (\S+\.rdb)", advice)
+    assert {int(port) for port, _ in saved} == {node.port for node in nodes}
+    assert (
+        re.findall(r"rescue redis (\S+)", advice) == [file for _, file in saved] == ["old-1.rdb", "old-2.rdb"]
+    )
 
 
 @pytest.mark.skipif(not shutil.which("gcc"), reason="no gcc here")

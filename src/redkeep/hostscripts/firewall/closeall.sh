@@ -13,9 +13,4 @@ fi
 if command -v ufw >/dev/null 2>&1; then
     ufw_rules | awk -v own="comment=$COMMENT_HEX" '$NF == own { print $6, $3, substr($7, 4) }' | ufw_close >/dev/null || exit 1
 fi
-if [ -e "$UNIT_SCRIPT" ]; then
-    systemctl disable -q "$UNIT"
-    systemctl stop "$UNIT"
-    ACTION=unload sh "$UNIT_SCRIPT"
-    rm -f "/etc/systemd/system/$UNIT" "$UNIT_SCRIPT"
-fi
+#include firewall/removechain.sh

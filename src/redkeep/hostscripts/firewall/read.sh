@@ -16,9 +16,14 @@ read_firewalls() {
         managed=yes
         echo "== ufw"; grep '^DEFAULT_INPUT_POLICY=' /etc/default/ufw; ufw_rules
     fi
+    # ufw and firewalld have their own chains in iptables. Beside them, iptables matters only if Redkeep has a chain there.
+    if [ -n "$managed" ] && [ -e "$BASE/ports.iptables" ]; then
+        echo "== earlier"; grep -oE -e '-A REDKEEP-OPEN-[0-9a-f]+ .* -j ACCEPT' "$BASE/ports.iptables"
+        managed=
+    fi
     for program in iptables ip6tables; do
         if [ -z "$managed" ] && command -v $program >/dev/null 2>&1; then
-            echo "== $program"; $program -w -S | grep -vE '^-[AN] (KUBE|DOCKER|cali|FORWARD|OUTPUT|f2b-|YJ-)'
+            echo "== $program"; $program -w -S | grep -vE '^-[AN] (KUBE|DOCKER|cali|FORWARD|OUTPUT|f2b-|YJ-|ufw)'
         fi
     done
     # The chain INPUT is that of iptables.

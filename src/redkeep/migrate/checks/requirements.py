@@ -20,7 +20,7 @@ from redkeep.migrate.oldserver import optional, renamed_writes, replication_refu
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.engine import Capability
-from redkeep.model.finding import listed
+from redkeep.model.finding import all_of, listed
 from redkeep.model.sizes import human
 from redkeep.planning.switchover import NOWHERE
 from redkeep.wire import replies
@@ -270,6 +270,8 @@ async def _check_no_keys(sides: Sides, name: str, client: Client) -> None:
     while cursor != b"0":
         cursor, keys = await client.call("SCAN", cursor or 0, "COUNT", 1000)
         if any(not key.startswith(PROBE_PREFIX) for key in keys):
+            saves = _snapshot_commands(sides)
+            adds = [Run("rescue redis", name, "--into", Path(file)).conditional for name in saves]
             raise RefusedError(
                 tr("the deployment has keys already, which would be lost"),
                 where=file,
@@ -277,19 +279,24 @@ async def _check_no_keys(sides: Sides, name: str, client: Client) -> None:
                     "migrate into an empty deployment. Or add the keys of a snapshot to this one, without later "
                     "writes: save one from the old server with {save}, then {add}. To delete all "
                     "keys of {node} instead: {command}",
-                    save=_snapshot_command(sides),
-                    add=Run("rescue redis", "old.rdb", "--into", Path(file)).conditional,
+                    save=" && ".join(saves.values()),
+                    add=all_of(adds),
                     node=name,
                     command=flush,
                 ),
             )
 
 
-def _snapshot_command(sides: Sides) -> str:
-    (host, _, port), user = sides.old.name.rpartition(":"), sides.migration.user
-    words = ["redis-cli", "-h", host.strip("[]"), "-p", port, *["--tls"] * sides.old_uses_tls]
-    words += ["--user", user] * bool(user) + ["--askpass"] * bool(sides.migration.password)
-    return shlex.join([*words, "--rdb", "old.rdb"])
+def _snapshot_commands(sides: Sides) -> dict[str, str]:
+    """Returns file name -> the command that saves it. Each primary of a Cluster has only its own keys."""
+    primaries, user, commands = sides.old_primaries.nodes, sides.migration.user, {}
+    for number, node in enumerate(primaries, 1):
+        host, _, port = node.name.rpartition(":")
+        file = f"old-{number}.rdb" if len(primaries) > 1 else "old.rdb"
+        words = ["redis-cli", "-h", host.strip("[]"), "-p", port, *["--tls"] * sides.old_uses_tls]
+        words += ["--user", user] * bool(user) + ["--askpass"] * bool(sides.migration.password)
+        commands[file] = shlex.join([*words, "--rdb", file])
+    return commands
 
 
 async def _check_sentinels(sides: Sides) -> None:

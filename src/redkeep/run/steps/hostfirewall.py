@@ -38,6 +38,9 @@ async def open_in(host: Host, layout: Layout, changes: FirewallChanges) -> None:
 async def close_in(host: Host, layout: Layout, changes: FirewallChanges) -> None:
     if changes.kind != "iptables":
         await _change(host, layout, f"{changes.kind}_close", changes.to_close)
+    elif changes.is_replaced:
+        script = invocation("firewall/removechain", UNIT=layout.ports_unit, UNIT_SCRIPT=layout.ports_script)
+        await host.run(script, timeout=_TIMEOUT_S)
     elif changes.to_close:
         await _load_chain(host, layout, [*changes.to_keep, *changes.to_open])
 
