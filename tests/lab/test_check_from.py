@@ -123,6 +123,8 @@ def test_only_this_computer_may_be_left_out_of_allow_from(fresh_lab: LabFactory,
     assert check()[:2] == (0, [])
     lab.network.close_port(6379)
     assert f"inbound, TCP, port 6379, source {abroad.public}" in error()
+    site.write(f"{base}clients: public\nallow_from: [{abroad.public}, 192.0.2.7]", only=["a11"])
+    assert site.run("apply", "--yes").status == 1  # a write from one of the hosts proves nothing
 
 
 def test_a_named_host_that_reaches_no_foreign_server_is_an_error(

@@ -294,25 +294,23 @@ def _admitted(state: State) -> tuple[str, ...]:
 async def _with_origins(
     deployment: Session, state: State, points: VantagePoints, name: str, vantage: Vantage
 ) -> Vantage:
-    """Adds the source addresses of the connections that have failed."""
+    """Adds the source addresses of the connections that have failed, and of those that have reached a Cluster bus."""
     if name == THE_HOSTS:
         return vantage
     spec, members = deployment.spec, deployment.fleet.reachable_hosts.values()
     public = {h.name: h.public for h in spec.endpoint.hosts} if spec.endpoint else {}
     public |= {h.name: h.public for h in spec.hosts}
     networks = {network_of(h.private) for h in state.addresses.hosts.values() if h.private}
+    own = {a for host in state.addresses.hosts.values() for a in (host.private, host.public) if a}
 
     async def origin_of(ip: str) -> Origin:
         found = await origin(points.vantages.get(name), ip, members, public.get(name) or "")
         is_outside = bool(found.address) and is_private(ip) and network_of(found.address) not in networks
-        return replace(found, is_outside=is_outside)
+        return replace(found, is_outside=is_outside, is_member=found.address in own)
 
-    failed = {a.host for a, visit in vantage.visits.items() if not visit.connects}
-    ips = [
-        ip
-        for ip in dict.fromkeys(host.for_clients for host in state.addresses.hosts.values())
-        if ip in failed
-    ]
+    doubtful = {a.host for a, visit in vantage.visits.items() if not visit.connects}
+    doubtful |= {a.host for a, visit in vantage.buses.items() if visit.connects}
+    ips = [ip for ip in sorted(own) if ip in doubtful]
     origins = dict(zip(ips, await asyncio.gather(*map(origin_of, ips)), strict=True))
     return replace(vantage, is_named=name in points.names, origins=origins)
 

@@ -208,6 +208,8 @@ class Origin(Value):
     behind_nat: str = ""
     #: whether the server's address is private, and the source is in none of the hosts' networks
     is_outside: bool = False
+    #: whether the source is an address of one of the deployment's hosts
+    is_member: bool = False
 
 
 class Vantage(Value):
@@ -218,7 +220,7 @@ class Vantage(Value):
     buses: Mapping[Address, Visit] = field(default_factory=dict)
     #: whether the user has named it with ``--from``
     is_named: bool = False
-    #: by the IP addresses to which it could not connect
+    #: by the IP addresses to which it could not connect, or whose Cluster bus it has reached
     origins: Mapping[str, Origin] = field(default_factory=dict)
 
 

@@ -46,6 +46,8 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
                 else tr("is no longer in the deployment file")
             )
             why = tr("the {kind} {reason}; its data is kept", kind=kind, reason=reason)
+            if not (desired.spec.rdb or desired.spec.aof):
+                why = tr("the {kind} {reason}", kind=kind, reason=reason)
             # Sentinels would undo a switchover that is done without them.
             stage = "unmonitor" if node.sentinel and not desired.sentinels else "remove"
             yield Step(stage, "remove-node", node.host, node.name, why=why, destructive=True)

@@ -24,9 +24,11 @@ from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.transfer import RateMeter
 from redkeep.model.troubles import Kind
 from redkeep.model.values import Value
+from redkeep.observe.origins import origin
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
+from redkeep.planning.placing.allowfrom import covers
 from redkeep.planning.switchover import is_primary
 from redkeep.run.health.assess import readiness
 from redkeep.run.health.proxies import write_problem
@@ -182,6 +184,9 @@ async def _check_write(
     host, host_name = _client_host(deployment, state)
     check = await _write_from(deployment, node, slots, host, host_name, node.network.for_clients)
     if check.ok or not deployment.spec.allow_from or host_name != _HERE or deployment.spec.is_local:
+        return check
+    source = await origin(None, node.network.for_clients, deployment.fleet.reachable_hosts.values())
+    if source.address and covers(deployment.spec.allow_from, source.address):
         return check
     # ``allow_from`` might exclude this computer on purpose, but it never excludes the deployment's hosts.
     name = _last_host(state)

@@ -92,6 +92,8 @@ async def destroy(
         returned = await removed_hosts.with_old_servers(state)
         on_disks = _folders_on_data_disks(state, hosts, delete_data)
         outcome = tr("deleted permanently") if delete_data else tr("kept in a renamed folder on each host")
+        if not (delete_data or spec.rdb or spec.aof):
+            outcome = tr("lost, because the file says persistence: none")
         question = tr(
             "destroy {deployment} on {hosts}? its data is {outcome}",
             deployment=spec.name,

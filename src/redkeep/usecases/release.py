@@ -9,7 +9,7 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
@@ -61,7 +61,8 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
                 "The servers keep running, and applications notice nothing. But Redkeep's scripts are removed: a primary "
                 "no longer switches over before it stops, and a former primary no longer checks for a new one "
                 "before it starts"
-            ),
+            )
+            + (". " + ended if (ended := ended_services(spec)) else ""),
         )
         await confirm(
             approve, approval, where=str(file), next=tr("run {release} again", release=Run("release"))
@@ -76,6 +77,17 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         # The proxies use no script of Redkeep, so they stay as they are.
         proxies = [proxy.layout.unit for proxy, _ in reachable_proxies(state.desired, state.observed)]
         return tuple(dict.fromkeys([*(n.paths.unit for n in state.desired.nodes), *proxies]))
+
+
+def ended_services(spec: Spec) -> str:
+    """Names what the hosts' timers do for this deployment, because they are removed too."""
+    services = (
+        (tr("scheduled backups"), spec.backup and spec.backup.every),
+        (tr("alerts from the hosts"), spec.alerts and spec.alerts.from_hosts),
+        (tr("the update window"), spec.has_window),
+    )
+    names = [name for name, is_used in services if is_used]
+    return tr("Also ended: {services}", services=joined(", ", names)) if names else ""
 
 
 def _was_interrupted(state: State) -> bool:

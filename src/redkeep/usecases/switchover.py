@@ -23,6 +23,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
+from redkeep.model.finding import either
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
@@ -324,7 +325,11 @@ async def _confirm(
     detail = tr("Writes pause for a moment, and no write is lost")
     applications = [line for c in changes for line in change_of_primary(desired, c.primary, c.replica)]
     if not applications:
-        detail += tr(". Clients find the new primary by themselves")
+        ways = {"sentinel": tr("the Sentinels"), "cluster": tr("a Cluster client")}.get(desired.spec.mode)
+        detail += tr(
+            ". Applications that use {ways} find the new primary by themselves; those with one server's address do not",
+            ways=either(filter(None, [ways, tr("the endpoint") if desired.spec.endpoint else ""])),
+        )
     if request.to is not None:  # the user has named the new address, so --yes is enough
         for line in applications:
             emit(Note(line))

@@ -26,7 +26,8 @@ def destroy(
 
     Example: redkeep destroy
 
-    The servers' data is kept in a folder on each host, unless you add --delete-data.
+    The servers' data is kept in a folder on each host, unless you add --delete-data. With 'persistence: none',
+    the keys are lost.
 
     Folders that were kept earlier are listed, and never deleted.
     """
@@ -45,10 +46,14 @@ def destroy(
         out_json(result.as_json())
     else:
         for host, data_folder in sorted(result.kept.items()):
-            out(
-                tr("{host}: servers removed", host=host)
-                + (tr("; their data is in {data_folder}", data_folder=data_folder) if data_folder else "")
+            kept = (
+                tr("; their data is in {data_folder}", data_folder=data_folder)
+                if spec.rdb or spec.aof
+                else tr(
+                    "; their files are in {data_folder}, without the current keys", data_folder=data_folder
+                )
             )
+            out(tr("{host}: servers removed", host=host) + (kept if data_folder else ""))
         for host, folders in sorted(result.earlier.items()):
             out(
                 tr(

@@ -15,9 +15,10 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
     Example: redkeep release
 
     Servers are not restarted, and applications are not affected. From then on,
-    you manage their systemd services yourself.
+    you manage their systemd services yourself. Scheduled backups, alerts from the hosts and the update window end.
     """
     spec = load_spec(file)
+    from redkeep.usecases.release import ended_services
     from redkeep.usecases.release import release as use_case
 
     with_adopted_key(file, True)  # refuses a file that cannot be edited, before the hosts are changed
@@ -34,6 +35,8 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
             services=bullets(services),
         )
     )
+    if ended := ended_services(spec):
+        out(ended)
     out(
         tr(
             "Configuration files in {folder} on the hosts: PORT/data/node.conf, sentinel-PORT/data/sentinel.conf",

@@ -13,9 +13,13 @@ from redkeep.doctor.rulehelpers.timeouts import (
     MIN_SENTINEL_DETECTION_MS,
 )
 from redkeep.messages import tr
+from redkeep.model.deploymentfile.hosts import merge_cidrs
+from redkeep.planning.placing.survival import has_one_host_risk
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
+
+_PLACEMENT_RULES = ("colocated-replica", "host-majority", "zone-majority", "sentinels-too-few")
 
 
 def accepted_reason(rule: str, spec: Spec | None) -> str:
@@ -25,7 +29,9 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     file = tr("the deployment file")
     # Each of these texts is empty if its reason does not apply.
     says = {risk: tr("{file} accepts the risk {risk}", file=file, risk=risk) for risk in spec.accepted_risks}
-    risk_accepted = says.get("one-host", "")
+    # The key can stay in the file after hosts were added. Then it accepts nothing.
+    is_fragile = rule in _PLACEMENT_RULES and "one-host" in says and has_one_host_risk(spec)
+    risk_accepted = says["one-host"] if is_fragile else ""
     one_host = tr("{file} has one host", file=file) if len(spec.hosts) == 1 else risk_accepted
     one_zone = (
         tr("{file} has one zone", file=file)
@@ -36,12 +42,11 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         tr("{file} says failover: {failover}", file=file, failover=spec.failover),
         spec.timing.detection_ms,
     )
-    shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
     no_persistence = tr("{file} says persistence: none", file=file) if not (spec.rdb or spec.aof) else ""
     no_password = tr("{file} says auth: none, with allow_from", file=file) if spec.auth == "none" else ""
     restricted = (
         tr("{file} limits who may connect (allow_from)", file=file)
-        if spec.allow_from
+        if spec.allow_from and not any(network.endswith("/0") for network in merge_cidrs(spec.allow_from))
         else says.get("clear-text", "")
     )
     exposure_accepted = tr("{file} says tls: false", file=file) if spec.tls is False else restricted
@@ -57,14 +62,20 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "sentinels-too-few": one_host,
         "no-replica": tr("{file} says replicas: 0", file=file) if spec.replicas == 0 else "",
         "failover-slow": failover if detection_ms > MAX_DETECTION_MS else "",
-        "failover-hair-trigger": failover if detection_ms < shortest_ms else "",
         "empty-restart-wipe": no_persistence,
         "restart-rollback": no_persistence,
         "no-password": no_password,
         "protected-mode-off": no_password,
         "public-exposure": exposure_accepted,
-        "bus-exposed": exposure_accepted,
         "maxmemory-unset": "" if spec.maxmemory else tr("{file} sets no maxmemory", file=file),
         **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), local_only),
         **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), local_only),
     }.get(rule, "")
+
+
+def short_failover_reason(spec: Spec | None) -> str:
+    if spec is None:
+        return ""
+    shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
+    reason = tr("{file} says failover: {failover}", file=tr("the deployment file"), failover=spec.failover)
+    return reason if spec.timing.detection_ms < shortest_ms else ""

@@ -22,6 +22,14 @@ def is_meant_to_fail(checkup: Checkup, vantage: str, address: Address) -> Litera
     return "no" if covers(checkup.admitted, source) else "yes"
 
 
+def is_own_host(checkup: Checkup, vantage: str, address: Address) -> bool:
+    """Whether the vantage point is a host of a deployment that Redkeep manages."""
+    if checkup.spec is None:
+        return False
+    is_member = vantage in (THE_HOSTS, *checkup.hosts) or checkup.spec.is_local
+    return is_member or _origin(checkup, vantage, address).is_member
+
+
 def blocked_fix(checkup: Checkup, vantage: str, address: Address, node: Node) -> Fix:
     """Returns the advice for a running node whose port does not answer this vantage point."""
     origin = _origin(checkup, vantage, address)

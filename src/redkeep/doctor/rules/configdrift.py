@@ -172,6 +172,6 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
     for host in checkup.skipped_hosts:
         if host.purpose == "host" and host.name not in down:
             why = tr(
-                "Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change or repair them."
+                "Redkeep cannot log in to this host. Its servers might still run, but Redkeep cannot change or repair them."
             )
             yield FindingDraft(host.name, host.reason, host.next, why)

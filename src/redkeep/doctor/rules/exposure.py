@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses, vantage_text
+from redkeep.doctor.rulehelpers.admission import is_own_host
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.tlssessions import caching_opens_bus, closed_bus_fix
@@ -55,7 +56,7 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
         (address, name)
         for name, vantage in checkup.vantages.items()
         for address, visit in vantage.buses.items()
-        if visit.connects and not visit.tls
+        if visit.connects and not visit.tls and not is_own_host(checkup, name, address)
     )
     for address, vantage_names in vantages.items():
         yield FindingDraft(
@@ -64,7 +65,13 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
                 "the Cluster bus is reachable from {places}, without TLS",
                 places=listed(map(vantage_text, vantage_names)),
             ),
-            _allow_from_advice()
+            (
+                tr(
+                    "close port {port} to all but the hosts in the security group. To restore the hosts' own filter:",
+                    port=address.port,
+                ),
+                Run("apply"),
+            )
             if checkup.spec
             else tr(
                 "let only the nodes of the Cluster reach port {port} (security group), or encrypt the bus: "

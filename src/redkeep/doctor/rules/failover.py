@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
+from redkeep.doctor.rulehelpers.acceptedrisks import short_failover_reason
 from redkeep.doctor.rulehelpers.addresses import loopback_source_fix
 from redkeep.doctor.rulehelpers.clusterfixes import cluster_cli, cluster_cli_prefix
 from redkeep.doctor.rulehelpers.clusterviews import clusters
@@ -219,6 +221,8 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         # without Sentinels, a single server is probably intended.
         intended = not checkup.sentinels and all(n.info.get("repl_backlog_active") == "0" for n in nodes)
         is_cache = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
+        # A cache may lose its keys. But with Sentinels, or replicas in the file, its owner expects a failover.
+        is_cache = is_cache and not (checkup.sentinels or (checkup.spec and checkup.spec.replicas))
         yield FindingDraft(
             listed(nodes),
             tr("{evidence} (INFO replication)", evidence=evidence),
@@ -307,7 +311,9 @@ def failover_slow(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("failover-hair-trigger", "warning", needs=("config", "cluster", "sentinel", "latency"))
 def failover_hair_trigger(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _timeout_findings(checkup, lambda ms, minimum: ms < minimum)
+    # The file can choose a short time. It cannot accept a stall that was longer.
+    for draft in _timeout_findings(checkup, lambda ms, minimum: ms < minimum):
+        yield replace(draft, accepted=short_failover_reason(checkup.spec))
     yield from _long_stalls(checkup)
 
 

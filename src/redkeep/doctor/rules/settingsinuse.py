@@ -40,7 +40,8 @@ def setting_risky(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.primaries:
         for compare in (_saving, _eviction, _min_replicas, _idle_timeout) if view.config else ():
             for evidence, fix in compare(checkup, node):
-                chosen = checkup.spec or compare is _idle_timeout  # `plan` has explained the file's choices
+                # `plan` has explained the file's choices, but cannot know of workers that came later.
+                chosen = (checkup.spec and compare is not _eviction) or compare is _idle_timeout
                 yield FindingDraft(node.name, evidence, fix, severity="info" if chosen else None)
 
 

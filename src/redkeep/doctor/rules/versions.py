@@ -54,6 +54,10 @@ def _draft(checkup: Checkup, verdict: Verdict) -> FindingDraft | None:
         return FindingDraft(
             "", verdict.doubt, fix, why=tr("It can have flaws that Redkeep does not report."), severity="info"
         )
+    if (
+        package and package.fixes is None and verdict.unverified
+    ):  # without its changelog, any flaw can be open
+        return FindingDraft("", verdict.doubt, fix, severity="warning")
     if package and (verdict.patched or verdict.unverified):
         accepted = tr(
             "{name} comes from the distribution, which provides fixes{proof}",

@@ -194,10 +194,11 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
 def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
     """If ``allow_from`` is set, this is only a warning: the list might exclude the operator's computer on purpose."""
     first = probes[0]
+    may_exclude = bool(spec.allow_from) and not any(entry.endswith("/0") for entry in spec.allow_from)
     why = tr("applications are outside the hosts' network, and the servers announce this address to them")
     return Finding(
         rule="preflight-client-closed",
-        severity="warning" if spec.allow_from else "error",
+        severity="warning" if may_exclude else "error",
         subject=f"{first.target}:{first.port}",
         evidence=tr(
             "this machine cannot reach {address} port {port}: {outcome}",
@@ -206,7 +207,7 @@ def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
             outcome=_describe_outcome(first),
         ),
         why=tr("{why}. This matters only if allow_from includes this machine", why=why)
-        if spec.allow_from
+        if may_exclude
         else why,
         fix=security_group_fix(
             first.target,

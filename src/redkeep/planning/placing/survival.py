@@ -23,7 +23,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import by_key, either
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
-from redkeep.planning.placing.placement import PlacedNode, Placement, majority
+from redkeep.planning.placing.placement import PlacedNode, Placement, majority, place
 
 #: Above this number of hosts, pairs of hosts are summarized in one line per outcome.
 _MAX_HOSTS_TO_LIST_PAIRS = 12
@@ -286,6 +286,11 @@ def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
             ", or write {line} if such an outage is acceptable", line=spec.line_to_accept("one-host")
         )
     return error
+
+
+def has_one_host_risk(spec: Spec) -> bool:
+    """Whether a new deployment from this file would need ``accept_risk: [one-host]``."""
+    return _risk(spec, place(spec)) is not None
 
 
 def shared_host_note(spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None) -> str:

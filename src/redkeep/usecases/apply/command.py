@@ -403,6 +403,8 @@ async def _confirm_plan(
     await confirm_risks(deployment, state, approve)
     removals = sum(s.destructive for s in plan)
     detail = tr("servers to remove: {removals}; their data is kept", removals=removals) if removals else ""
+    if removals and not (spec.rdb or spec.aof):
+        detail = tr("servers to remove: {removals}", removals=removals)
     text = tr("create {name}?", name=spec.name) if report.is_new else tr("carry out this plan?")
     approval = question(text, detail, applications=report.applications)
     await confirm(

@@ -88,7 +88,13 @@ async def stop_old_servers(
     }
     targets = {**returned, **with_old_servers}
     names = ", ".join(targets)
-    approval = Approval("ordinary", tr("stop the old servers of {names}? Their data is kept", names=names))
+    text = tr("stop the old servers of {names}? Their data is kept", names=names)
+    if not (deployment.spec.rdb or deployment.spec.aof):
+        text = tr(
+            "stop the old servers of {names}? Without persistence, keys that only they have are lost",
+            names=names,
+        )
+    approval = Approval("ordinary", text)
     await confirm(approve, approval, where=names, next=tr("to see the plan again: {plan}", plan=Run("plan")))
     async with deployment.locked("apply"):
         # Remove the old servers from the Cluster before stopping them, so that a run after an interruption finds them.
