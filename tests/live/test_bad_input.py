@@ -416,6 +416,19 @@ def test_destroy_mentions_data_that_was_kept_earlier(deployment: Standalone) -> 
         shutil.rmtree(kept_folder, ignore_errors=True)
 
 
+def test_destroy_promises_no_data_without_persistence(deployment: Standalone) -> None:
+    deployment.configure("persistence: none")
+    deployment.apply()
+    deployment.client().set("k", "v")
+    assert "its data is lost" in " ".join(deployment("destroy").transcript.split())
+    said = deployment("destroy", "--yes").ok().text
+    kept_folder = Path(said.partition("their files are in ")[2].partition(", without the current keys")[0])
+    assert kept_folder.name.startswith(deployment.name), said
+    snapshots = list(kept_folder.rglob("*.rdb"))
+    shutil.rmtree(kept_folder)
+    assert not snapshots
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")
 def test_noexec_mount_is_reported(deployment: Standalone) -> None:
     """Uses a mount namespace, so that nothing stays mounted."""
