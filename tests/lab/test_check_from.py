@@ -97,12 +97,12 @@ def test_only_this_computer_may_be_left_out_of_allow_from(fresh_lab: LabFactory,
     site.write(f"{base}clients: private\nallow_from: [{application.public}]", only=["a11"])
     slip = f"{application.public} in allow_from is a public address, but clients get private ones"
     assert slip in " ".join(site.run("plan").ok().stdout.split())
-    assert slip in " ".join(site.run("apply", "--yes").ok().text.split())
+    assert slip in " ".join(site.run("apply", "--yes").ok().stderr.split())
     assert f"add {application.private} to allow_from" in error("--from", "a20")
     assert "write clients: public" in error("--from", "b13")
 
     site.write(f"{base}clients: private\nallow_from: [{application.private}]", only=["a11"])
-    assert "in allow_from" not in " ".join(site.run("apply", "--yes").ok().text.split())
+    assert "in allow_from" not in " ".join(site.run("apply", "--yes").ok().stderr.split())
     assert check("--from", "a20")[:2] == (0, [])
     lab.network.cut_pair("a20", "a11")
     assert f"inbound, TCP, port 6379, source {application.private}" in error("--from", "a20")

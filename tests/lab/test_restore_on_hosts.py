@@ -88,7 +88,7 @@ def test_a_restore_ends_without_the_operator(fresh_lab: LabFactory, tmp_path: Pa
 
 
 def test_a_restore_that_the_hosts_give_up_reaches_the_owner(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab(HOSTS, layers=["redis"])
+    lab = fresh_lab(HOSTS)
     with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
         site = shop.site
         site.run.environment = {**site.run.environment, **CREDENTIALS, **shop.urls}

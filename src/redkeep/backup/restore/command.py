@@ -23,6 +23,7 @@ from redkeep.backup.restore.follow import (
     follow_command,
     forget_last_restore,
     last_restore,
+    mark_all_seen,
 )
 from redkeep.backup.restore.guards import confirm_restore
 from redkeep.backup.restore.modulerules import check_target, only_on_hosts
@@ -94,6 +95,7 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
             target = await _connect(stack, deployment)
             resumed = continues(deployment, chosen, options)
             if resumed and (finished := await finish(into, target, chosen, approve, emit)):
+                await mark_all_seen(deployment)
                 finished.seconds = time.monotonic() - started
                 return finished
             with about(deployment.file):

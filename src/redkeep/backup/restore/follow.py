@@ -15,7 +15,7 @@ from redkeep.backup.restore.request import Restored, RestoreOptions
 from redkeep.backup.safetycopy import save_to_file
 from redkeep.errors import HostError, RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of_deployment
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
@@ -208,6 +208,14 @@ async def follow_last(
                 else:
                     command = command.conditional
                 error.next = tr("to restore: {command}", command=command)
+            elif not (error.run or _has_begun(await leader.look())):
+                error.next = joined(
+                    "; ",
+                    [
+                        error.next,
+                        tr("the command of this restore was: {command}", command=command.conditional),
+                    ],
+                )
             else:
                 emit(Note(tr("the command of this restore was: {command}", command=command)))
             raise
@@ -262,7 +270,7 @@ async def stop(spec: Spec, file: Path, *, approve: Approve) -> Stopped:
             await leader.mark_seen()
             view = await leader.look()
         await asyncio.gather(*(job.stop() for job in jobs))
-        await _mark_all_seen(deployment)
+        await mark_all_seen(deployment)
         await deployment.unfinished.read()
         step, completed = next_step(deployment.unfinished.requests, Facts()), view.result is not None
         filled = is_filled(deployment.unfinished.requests)
@@ -306,7 +314,7 @@ async def _require_restore(deployment: Session) -> tuple[Job, JobView]:
     if not found:
         views = await asyncio.gather(*(job.look() for job in _jobs(deployment)))
         if error := next((view.error for view in views if view.is_given_up), None):
-            await _mark_all_seen(deployment)
+            await mark_all_seen(deployment)
             error.what = tr("the hosts have given up the restore: {reason}", reason=error.what)
             error.next = tr("to see whether a restore is unfinished: {status}", status=Run("status"))
             raise error
@@ -344,9 +352,9 @@ async def _end(deployment: Session, leader: Job, others: Sequence[Job], *, faile
         async with asyncio.timeout(_END_SECONDS):
             await asyncio.gather(leader.mark_seen(), *endings, return_exceptions=True)
             if failed:
-                await _mark_all_seen(deployment)
+                await mark_all_seen(deployment)
 
 
-async def _mark_all_seen(deployment: Session) -> None:
+async def mark_all_seen(deployment: Session) -> None:
     """Jobs that have lost their leader report that too."""
     await asyncio.gather(*(job.mark_seen() for job in _jobs(deployment)), return_exceptions=True)

@@ -11,6 +11,7 @@ from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.health import Advice, Condition
 from redkeep.planning.derive import State
+from redkeep.planning.restore import REQUEST_KEY
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB
 from redkeep.run.session import Session
@@ -52,6 +53,8 @@ async def restore_lines(deployment: Session, state: State) -> list[str]:
 
 async def given_up_conditions(deployment: Session, state: State) -> list[Condition]:
     """A restore that has failed while no command followed it is a problem until a command has shown its error."""
+    if deployment.unfinished.requests.get(REQUEST_KEY):
+        return []  # the kind ``restore-unfinished`` says how to go on
     views = await _unseen_jobs(deployment, state)
     error = next((view.error for view in views if view.is_given_up), None)
     if error is None:
