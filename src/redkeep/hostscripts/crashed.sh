@@ -18,6 +18,7 @@ set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
 #include lib/client.sh
+#include lib/copies.sh
 
 log() { echo "crashed: $*" >&2; }
 skip_failover() {
@@ -93,11 +94,11 @@ promoted_recently() {
     [ $((now - when)) -lt 600 ]
 }
 
-# best_replica: sets BEST to the replica in TARGETS with the highest offset. Skips replicas whose link was down before
+# best_replica: sets BEST to the replica in TARGETS with the newest data. Skips replicas whose link was down before
 # the crash, since they lack the writes made after that.
 best_replica() {
     local i
-    BEST='' BEST_OFFSET=-1
+    forget_copies
     fast_query_all INFO replication
     for i in "${!TARGETS[@]}"; do
         field_is role slave "${REPLIES[i]}" && replicates_from_self "${REPLIES[i]}" || continue

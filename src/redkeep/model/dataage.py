@@ -17,6 +17,8 @@ class Heard(Value):
     current: int = 0
     #: the server's replication ID, if it was a primary with keys at that look
     own_history: str = ""
+    #: for a replica that has not synced since its start, the same as ``current`` for the files that it has loaded
+    loaded: int = 0
 
     def awaits_notice(self, info: Mapping[str, str]) -> bool:
         """Whether a full sync has replaced that history since. The host records it at its next look."""
@@ -31,7 +33,7 @@ class Heard(Value):
         }
         times = [time - 1 for history, offset, time in self.marks if offset <= reached.get(history, -1)]
         has_restarted = info.get("master_link_down_since_seconds") == "-1"  # its disk can have had less
-        return max(times, default=0 if has_restarted else self.current) or None
+        return max(times, default=self.loaded if has_restarted else self.current) or None
 
 
 def parse_heard(lines: Iterable[str]) -> dict[str, Heard]:
@@ -39,7 +41,7 @@ def parse_heard(lines: Iterable[str]) -> dict[str, Heard]:
     found: dict[str, dict[str, str]] = {}
     for line in lines:
         if match := re.search(
-            r"/(\d+)/data/kept/current/state:(HEARD|ROLE|ID|KEYS|CURRENT(?= \d{1,12}$)) (.*)", line
+            r"/(\d+)/data/kept/current/state:(HEARD|ROLE|ID|KEYS|(?:CURRENT|STALE)(?= \d{1,12}$)) (.*)", line
         ):
             found.setdefault(match[1], {})[match[2]] = match[3]
     mark = re.compile(r"([0-9a-f]{40}),(\d{1,18}),(\d{1,12})\b")
@@ -48,6 +50,7 @@ def parse_heard(lines: Iterable[str]) -> dict[str, Heard]:
             tuple((m[1], int(m[2]), int(m[3])) for m in mark.finditer(values.get("HEARD", ""))),
             int(values.get("CURRENT", 0)),
             values.get("ID", "") if (values.get("ROLE"), values.get("KEYS")) == ("master", "yes") else "",
+            int(values.get("STALE", 0)) if "CURRENT" in values else 0,
         )
         for folder, values in found.items()
     }

@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 
 from redkeep.errors import ErrorKind
 from redkeep.model.containers import Containers
+from redkeep.model.copies import Copy, read_copy
 from redkeep.model.dataage import Heard
 from redkeep.model.datadisk import DataDir, DataPlace
 from redkeep.model.engine import Engine
@@ -198,11 +199,12 @@ class NodeView(Value):
     peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty if the Sentinel reports none
     #: without the engine's built-in ones
     modules: tuple[LoadedModule, ...] = ()
+    #: for a restarted replica, the line of CLIENT LIST in which its gate describes its files
+    description: str = ""
 
-    @property
-    def newness(self) -> tuple[bool, int, int]:
-        """Orders the copies of a shard by their data. After a restart, offsets can be 0, and then the keys decide."""
-        return self.keys > 0, self.offset, self.keys
+    @cached_property
+    def copy(self) -> Copy:
+        return read_copy(self.info, self.keys, self.offset, self.description)
 
     @property
     def is_barred_since_start(self) -> bool:

@@ -35,7 +35,7 @@ def current_wait(desired: Desired, observed: Observed) -> Wait | None:
             "five minutes",
             primary=primary.name,
         )
-        return Wait(primary, False, text)
+        return Wait(primary, False, text + time_left(desired, observed, primary))
     absent = {node.host: None for node in desired.nodes if node.name not in observed.views}
     if not absent or view.info.get("loading") == "1":
         return None  # it is about to take its role back
@@ -45,11 +45,19 @@ def current_wait(desired: Desired, observed: Observed) -> Wait | None:
         primary=primary.name,
         hosts=listed(absent),
     )
-    return Wait(primary, True, text)
+    return Wait(primary, True, text + time_left(desired, observed, primary))
 
 
-def needlessly_barred(desired: Desired, observed: Observed) -> list[DesiredNode]:
-    """Returns the servers that wait, if the operator has given up all that they could wait for."""
-    if any(n.name not in observed.views and n.host not in desired.lost_hosts for n in desired.all_servers):
-        return []
-    return [node for node, view in desired.answering_servers(observed) if view.is_barred_since_start]
+def time_left(desired: Desired, observed: Observed, primary: DesiredNode) -> str:
+    """Returns the words that follow "five minutes". Empty while the time is not running."""
+    views = (view for node, view in desired.answering_servers(observed) if node.shard == primary.shard)
+    seconds = min((view.copy.wait_left for view in views if view.copy.wait_left), default=0)
+    return tr(" ({seconds} s left)", seconds=seconds) if seconds else ""
+
+
+def is_needlessly_barred(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
+    """Whether this server waits, although the operator has given up all that it could wait for."""
+    absent = (n for n in desired.all_servers if n.name not in observed.views)
+    return observed.views[node.name].is_barred_since_start and all(
+        n.host in desired.lost_hosts for n in absent
+    )

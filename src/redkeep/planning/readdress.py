@@ -14,6 +14,7 @@ from redkeep.model.finding import listed
 from redkeep.model.plan import Step
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address, Observed
+from redkeep.planning.copies import best_copy
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.provision import has_no_data
@@ -119,12 +120,12 @@ def primary_by_roles(desired: Desired, observed: Observed) -> DesiredNode | None
         return next((n for n in named if n in claiming), claiming[0] if len(claiming) == 1 else None)
     if absent := [n for n in named if n.host not in observed.facts and n.host not in desired.lost_hosts]:
         return absent[0]
-
-    def rank(node: DesiredNode) -> tuple[bool, int, int, bool]:
-        view = observed.views.get(node.name)
-        return (*view.newness, node in named) if view else (True, 0, 0, node in named)
-
-    return max((node for node in desired.all_servers if node.name in saved), key=rank, default=None)
+    candidates = sorted((n for n in desired.all_servers if n.name in saved), key=lambda n: n not in named)
+    # The files of a stopped server are unknown. It comes before an empty one.
+    running = [n for n in candidates if n.name in observed.views]
+    stopped = (n for n in candidates if n not in running)
+    best = best_copy(observed, running)
+    return best if best and observed.views[best.name].keys else next(stopped, best)
 
 
 def _meant_by(desired: Desired, observed: Observed, address: Address) -> list[DesiredNode]:

@@ -5,21 +5,21 @@
 
 from __future__ import annotations
 
-import math
-import time
 from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr, trn
+from redkeep.messages import joined, tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.checkup import number
+from redkeep.model.copies import was_never_linked
 from redkeep.model.finding import listed
 from redkeep.model.health import Advice
 from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.lockholder import LockHolder
 from redkeep.model.remedy import Remedy
 from redkeep.model.topology import Address, NodeView, Observed
-from redkeep.planning.awaiting import Wait, current_wait
+from redkeep.planning.awaiting import Wait, current_wait, time_left
+from redkeep.planning.copies import best_replica, data_age, doubt, newer_replica
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.health.modules import ADD_TO_FILE, file_conditions
 from redkeep.planning.identity import identities
@@ -31,53 +31,25 @@ from redkeep.planning.switchover import is_primary
 _HEARD_S = 8
 
 
-def was_never_linked(view: NodeView) -> bool:
-    """Whether the replica has had no link since its start. It might still have data from its own disk."""
-    return view.info.get("master_link_down_since_seconds") == "-1"
-
-
 def waits_in_cluster(view: NodeView) -> bool:
     """Whether this replica stays out of elections only until its gate ends the wait (``hostscripts/bar/cluster.sh``)."""
     may_be_elected = view.cluster is not None and "nofailover" not in view.cluster.me.flags
-    return may_be_elected and was_never_linked(view) and view.keys > 0
+    return may_be_elected and was_never_linked(view.info) and view.keys > 0
 
 
-def has_copy(view: NodeView) -> bool:
-    return (
-        view.info.get("loading") != "1" and not view.syncing and (view.keys > 0 or not was_never_linked(view))
-    )
-
-
-def complete_until(observed: Observed, replica: DesiredNode) -> int | None:
-    """Returns a time of its host's clock up to which the replica has every write. The state of its link says nothing."""
-    view, facts = observed.views.get(replica.name), observed.facts.get(replica.host)
-    heard = facts.heard.get(replica.paths.name) if facts else None
-    return heard.complete_until(view.info) if heard and view else None
-
-
-def data_age(observed: Observed, replica: DesiredNode) -> str:
-    """Returns the words that follow the number of the replica's keys. Empty if the age is unknown."""
-    if not (second := complete_until(observed, replica)):
-        return ""
-    facts = observed.facts[replica.host]
-    seconds = math.ceil(time.time() + facts.clock_offset + facts.clock_uncertainty - second)
-    return tr(", and all writes up to {seconds} s ago", seconds=seconds) if seconds > 0 else ""
-
-
-def promotion_cost(observed: Observed, replica: DesiredNode, primary: str) -> str:
+def promotion_cost(desired: Desired, observed: Observed, replica: DesiredNode, primary: str) -> str:
     """Says what is lost if the replica replaces a primary that is down."""
     view = observed.views[replica.name]
-    source = tr(" from its own disk") if was_never_linked(view) else ""
-    until = data_age(observed, replica) or ("" if source else tr(", of unknown age"))
-    return tr(
+    cost = tr(
         "{replica} has {keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
         "{primary} comes back as a replica",
         replica=replica.name,
         keys=view.keys,
-        source=source,
-        until=until,
+        source=tr(" from its own disk") if was_never_linked(view.info) else "",
+        until=data_age(observed, replica),
         primary=primary,
     )
+    return joined(". ", filter(None, [cost, doubt(desired, observed, replica)]))
 
 
 def lacks_majority(desired: Desired, observed: Observed) -> bool:
@@ -169,25 +141,17 @@ def _formerly_at(desired: Desired, observed: Observed, address: Address | None) 
     return None
 
 
-def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
-    """Returns the replica in the node's shard with the newest data."""
-    copies = [
-        (n, view)
-        for n in _shard(desired, node)
-        if (view := observed.views.get(n.name)) and view.role == "replica" and has_copy(view)
-    ]
-    return max(copies, key=lambda c: c[1].newness)[0] if copies else None
-
-
 def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:
     """Yields each primary that is down and that ``redkeep promote`` can replace."""
     if wait := wait_to_end(desired, observed):
-        best = wait.primary if wait.has_returned else best_replica(desired, observed, wait.primary)
+        best = best_replica(desired, observed, wait.primary)
+        if wait.has_returned:
+            best = newer_replica(desired, observed, wait.primary) or wait.primary
         node = best or desired.answering_servers(observed)[0][0]
         command = Run("promote", node.name)
         if not best:  # only the operator can judge whether to go on without any key
             command = command.conditional
-        cost, form = cost_of_ending(observed, wait, node), tr("{cost}. To accept that, and {action}")
+        cost, form = cost_of_ending(desired, observed, wait, node), tr("{cost}. To accept that, and {action}")
         yield wait.primary, Remedy(wait.text, Advice(tr("end the wait"), command, cost, form))
         return
     for node in {n.shard: n for n in desired.servers}.values():
@@ -216,7 +180,7 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             automatic = tr(
                 "but might return with newer data, so the restarted replica stays out of elections for at most "
                 "five minutes"
-            )
+            ) + time_left(desired, observed, primary)
         else:
             automatic = tr("and the Cluster has not promoted a replica yet")
         fact = tr(
@@ -225,7 +189,7 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
         if rest := outage_after_promotion(desired, observed, replica):
             action = tr("promote the replica ({rest})", rest=rest)
         cost, form = (
-            promotion_cost(observed, replica, primary.name),
+            promotion_cost(desired, observed, replica, primary.name),
             tr("{cost}. To accept that, and {action}"),
         )
         yield primary, Remedy(fact, Advice(action, Run("promote", replica.name), cost, form))
@@ -236,10 +200,20 @@ def wait_to_end(desired: Desired, observed: Observed) -> Wait | None:
     return None if lacks_majority(desired, observed) else current_wait(desired, observed)
 
 
-def cost_of_ending(observed: Observed, wait: Wait, node: DesiredNode) -> str:
-    if wait.has_returned:
-        return tr("if a replica was promoted there, the writes that it accepted are then missing")
-    return promotion_cost(observed, node, wait.primary.name)
+def cost_of_ending(desired: Desired, observed: Observed, wait: Wait, node: DesiredNode) -> str:
+    if not wait.has_returned:
+        return promotion_cost(desired, observed, node, wait.primary.name)
+    parts = [
+        tr("if a replica was promoted there, the writes that it accepted are then missing"),
+        tr(
+            "{node} has {keys} keys{age}",
+            node=node.name,
+            keys=observed.views[node.name].keys,
+            age=data_age(observed, node),
+        ),
+        doubt(desired, observed, node),
+    ]
+    return joined(". ", filter(None, parts))
 
 
 def outage_after_promotion(desired: Desired, observed: Observed, replica: DesiredNode) -> str:

@@ -15,9 +15,9 @@ from redkeep.model.slots import SLOTS, SlotRange, in_ranges, parse_ranges, to_ra
 from redkeep.model.topology import ClusterNode, NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.cluster import cluster_views, node_ids
+from redkeep.planning.copies import has_copy
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import has_no_data
-from redkeep.planning.recovery import has_copy
 
 
 class Refill(Value):

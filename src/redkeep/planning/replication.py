@@ -16,6 +16,7 @@ from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.sentinelfile import PASSWORDS, saved_settings
 from redkeep.model.topology import NodeView, Observed, SentinelEntry
+from redkeep.planning.copies import why_chosen
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import same_value, sentinel_settings
@@ -91,8 +92,7 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         yield from (node.step("start", action, why) for node in down)
         return
     if candidate := replica_to_promote(desired, observed):
-        why = tr("no server accepts writes, and this replica has the newest data")
-        yield candidate.step("replicate", "promote", why)
+        yield candidate.step("replicate", "promote", why_chosen(desired, observed, candidate))
         return
     primary = current_primary(desired, observed)
     entries = desired.sentinel_entries(observed.nodes).values()

@@ -12,18 +12,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from redkeep.errors import RefusedError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.topology import ClusterNode, NodeView, Observed
 from redkeep.planning.cluster import cluster_views, entries_for
+from redkeep.planning.copies import best_copy, data_age, doubt, has_copy
 from redkeep.planning.datadisk import missing_disk
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.growth.tocluster import is_converting
 from redkeep.planning.provision import has_no_data, is_started
 from redkeep.planning.quorum import can_elect
 from redkeep.planning.readdress import readdressed_hosts
-from redkeep.planning.recovery import has_copy
 from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import is_primary
 
@@ -97,7 +97,7 @@ def _in_cluster(
     owners = [n for n in others if n.name in views and any(slot in r for r in views[n.name].me.slots)]
     if owners:  # the failover has happened
         if replicas:
-            yield promotion_step(observed, owners[0], lost)
+            yield promotion_step(desired, observed, owners[0], lost)
         return
     entries = (e for view in views.values() for e in view.nodes if former and e.primary_id == former.id)
     listed = {server.name for entry in entries if (server := desired.at(entry.address))}
@@ -123,7 +123,7 @@ def _in_replication(
     if primary is None or not (primary == lost or is_followed):
         return
     if promoted := [n for n in copies if is_primary(observed, n)]:
-        yield promotion_step(observed, primary if primary in promoted else promoted[0], lost)
+        yield promotion_step(desired, observed, primary if primary in promoted else promoted[0], lost)
     elif primary == lost or primary.name in observed.views:
         yield from _steps(desired, observed, lost, copies, silent)
 
@@ -180,12 +180,11 @@ def _steps(
     if lost.host not in observed.facts:
         why = tr("{node} is lost with its host, and this node is needed to replace it", node=lost.name)
     yield from (node.step("survivors", "start-survivor", why) for node in (*silent, *stopped_sentinels))
-    if replicas:
-        best = max(replicas, key=lambda n: observed.views[n.name].newness)
-        yield promotion_step(observed, best, lost)
+    if best := best_copy(observed, replicas):
+        yield promotion_step(desired, observed, best, lost)
 
 
-def promotion_step(observed: Observed, node: DesiredNode, lost: DesiredNode) -> Step:
+def promotion_step(desired: Desired, observed: Observed, node: DesiredNode, lost: DesiredNode) -> Step:
     why = tr("{node} has lost its files, so this server replaces it as the primary", node=lost.name)
     if lost.host not in observed.facts:
         why = tr(
@@ -193,4 +192,12 @@ def promotion_step(observed: Observed, node: DesiredNode, lost: DesiredNode) -> 
             node=lost.name,
             keys=observed.views[node.name].keys,
         )
+    if observed.views[node.name].role == "replica" and (unsure := doubt(desired, observed, node)):
+        own = tr(
+            "{node} has {keys} keys{age}",
+            node=node.name,
+            keys=observed.views[node.name].keys,
+            age=data_age(observed, node),
+        )
+        why = joined(". ", [why, own, unsure])
     return node.step("successor", "replace-primary", why, lost=lost.name)

@@ -18,6 +18,7 @@ from redkeep.model.slots import SLOTS
 from redkeep.model.topology import Address, NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.awaiting import current_wait
+from redkeep.planning.copies import best_copy
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
 
@@ -82,7 +83,8 @@ def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | No
         if not source and not view.link_up and not desired.sentinels and all_answer:
             continue  # a dead address that cannot be our primary, since all our servers answer
         return node if source and _was_in_switchover(desired, observed, node, view) else None
-    return max(views, key=lambda pair: pair[1].newness)[0] if views else None
+    named = [desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values()]
+    return best_copy(observed, sorted((node for node, _ in views), key=lambda node: node not in named))
 
 
 def _was_in_switchover(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:

@@ -9,9 +9,9 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS, SlotRange
+from redkeep.planning.copies import complete_until
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.recovery import complete_until
 from redkeep.planning.refill import Refill
 from redkeep.run.session import Session
 from redkeep.wire import replies

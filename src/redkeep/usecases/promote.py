@@ -21,14 +21,13 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
 from redkeep.planning.awaiting import Wait
+from redkeep.planning.copies import best_replica, has_copy, newer_replica
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
 from redkeep.planning.recovery import (
-    best_replica,
     cost_of_ending,
     failed_primary,
-    has_copy,
     lacks_majority,
     outage_after_promotion,
     promotion_cost,
@@ -142,16 +141,9 @@ async def _end_wait(
     """Lets ``node`` become the primary, although a server with newer data might return."""
     if node.name not in state.observed.views:
         raise RefusedError(tr("{node} does not answer", node=node.name), where=node.host, next=Run("status"))
-    if not wait.has_returned:
-        _require_best(state.desired, state.observed, node)
-    elif node != wait.primary:
-        raise RefusedError(
-            tr("{best} has newer data than {new}", best=wait.primary.name, new=node.name),
-            where=node.host,
-            next=Run("promote", wait.primary.name),
-        )
+    _require_best(state.desired, state.observed, node)
     newer = await newer_in_store(look, deployment, state, [node])
-    cost = joined(". ", [cost_of_ending(state.observed, wait, node), *newer.values()])
+    cost = joined(". ", [cost_of_ending(state.desired, state.observed, wait, node), *newer.values()])
     text = tr("stop waiting, and make {node} the primary?", node=node.name)
     await confirm(approve, question(text, cost), next=tr("run the command again"))
 
@@ -248,7 +240,7 @@ async def _without_majority(
         and primary.host not in observed.facts
         and (replica := best_replica(desired, observed, primary))
     }
-    costs = [promotion_cost(observed, n, name) for name, n in successors.items()]
+    costs = [promotion_cost(desired, observed, n, name) for name, n in successors.items()]
     replicas = [n for n in successors.values() if not is_primary(observed, n)]
     costs += (await newer_in_store(look, deployment, state, replicas)).values()
     costs += filter(None, [outage_after_promotion(desired, observed, new)])
@@ -266,12 +258,12 @@ async def _without_majority(
     async def replan(_after: str) -> Round[Context]:
         now = await current_state(deployment, state, hosts=False)
         steps = [
-            promotion_step(now.observed, node, failed_primary(now.desired, now.observed, node))
+            promotion_step(now.desired, now.observed, node, failed_primary(now.desired, now.observed, node))
             for node in successors.values()
             if not is_primary(now.observed, node)
         ]
         if not steps and (watched := _still_watched(now)):
-            steps = [promotion_step(now.observed, new, watched)]
+            steps = [promotion_step(now.desired, now.observed, new, watched)]
         if not steps and new == unconfirmed_primary(now.desired, now.observed):
             why = tr("the proxies wait for a majority of the Sentinels")
             steps = [Step("monitor", "watch-again", "", why=why, args={"primary": new.name})]
@@ -294,8 +286,9 @@ async def _without_majority(
 
 
 def _require_best(desired: Desired, observed: Observed, new: DesiredNode) -> None:
-    view, best = observed.views[new.name], best_replica(desired, observed, new)
-    if best and (not has_copy(view) or observed.views[best.name].offset > view.offset):
+    """Refuses only if another replica is proved to be newer. Otherwise the question shows both."""
+    find = newer_replica if has_copy(observed.views[new.name]) else best_replica
+    if best := find(desired, observed, new):
         raise RefusedError(
             tr("{best} has newer data than {new}", best=best.name, new=new.name),
             where=tr("shard {shard}", shard=new.shard + 1),
@@ -311,5 +304,5 @@ def _question(
         cost = tr("{new} has no copy of the data. All keys of this shard are then missing", new=new.name)
         return Approval("risk", text, joined(". ", [cost, *newer]))
     rest = outage_after_promotion(desired, observed, new)
-    cost = joined(". ", filter(None, [promotion_cost(observed, new, old.name), *newer, rest]))
+    cost = joined(". ", filter(None, [promotion_cost(desired, observed, new, old.name), *newer, rest]))
     return question(text, cost, applications=change_of_primary(desired, old.name, new.name))

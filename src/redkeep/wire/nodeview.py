@@ -1,13 +1,16 @@
-"""Reads the state of one server or Sentinel into a ``NodeView``, in at most two round trips."""
+"""Reads the state of one server or Sentinel into a ``NodeView``, usually in at most two round trips."""
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
 from redkeep.messages import tr
+from redkeep.model.copies import find_description, was_never_linked
 from redkeep.model.engine import Engine
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.wire import replies
@@ -68,7 +71,24 @@ async def observe_with(
         # A loading server answers INFO, but not the other commands. The partial view would look complete.
         if isinstance(answer, ReplyError) and answer.code == "LOADING":
             raise answer
-    return await _checked_view(client, results), results
+    view = await _checked_view(client, results)
+    if view.keys and was_never_linked(view.info):
+        view = replace(view, description=await _description(client, view))
+    return view, results
+
+
+async def _description(client: Client, view: NodeView) -> str:
+    """The gate shows it just after the start (``hostscripts/gate/position.sh``). Other servers have none."""
+    uptime = view.info.get("uptime_in_seconds", "")
+    has_gate = any(line.startswith("user gate ") for line in view.acl)
+    for _ in range(15 if has_gate and uptime in ("0", "1", "2") else int(has_gate)):
+        (listing,) = await client.pipeline([("CLIENT", "LIST", "TYPE", "normal")])
+        if isinstance(listing, ReplyError):
+            break
+        if found := find_description(replies.text(listing)):
+            return found
+        await asyncio.sleep(0.1)
+    return ""
 
 
 async def observe_roles(client: Client, *, sentinel_of: str = "", cluster: bool = False) -> NodeView:

@@ -30,7 +30,7 @@ sleep_for() {
 query() {
     local file=$NODE/replies/$1-$2-${3-} text='Connection refused'
     case $2-${3-} in
-        INFO-* | CLUSTER-NODES | SENTINEL-MASTER | PING-) file=$NODE/replies/$1-$2 ;;
+        INFO-* | CLIENT-LIST | CLUSTER-NODES | SENTINEL-MASTER | PING-) file=$NODE/replies/$1-$2 ;;
         SENTINEL-CKQUORUM | SCRIPT-EXISTS | CONFIG-GET) ;;
         *)
             echo "$SECONDS $*" >>"$NODE/sent"
@@ -103,6 +103,11 @@ def server(role="slave", of=ME, *, keys=True, **fields):
         usual |= {"master_link_status": "down", "master_link_down_since_seconds": -1, "slave_priority": 100}
         usual |= {"slave_repl_offset": 500}
     return info(**(usual | fields | ({"db0": "keys=5"} if keys else {})))
+
+
+def description(marks, until="-"):
+    """The line of CLIENT LIST with which a gate describes an append-only file whose last write is 100 s old."""
+    return f"id=9 name=redkeep-copy,{until},{ID},-,-,-,1,-,{NOW - 100},{marks} age=1 user=gate redir=-1\n"
 
 
 def sentinel(names=ME, flags="master", **fields):

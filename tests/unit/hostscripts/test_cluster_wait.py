@@ -1,6 +1,18 @@
 """When a restarted replica of a Cluster may be elected although it has not synced."""
 
-from tests.unit.hostscripts.gateworld import ID, ME, NOW, ONE, OWN, TWO, peers, run, server, table
+from tests.unit.hostscripts.gateworld import (
+    ID,
+    ME,
+    NOW,
+    ONE,
+    OWN,
+    TWO,
+    description,
+    peers,
+    run,
+    server,
+    table,
+)
 
 FOUR, FIVE = "10.0.0.4,6379", "10.0.0.5,6379"
 IDS = {ME: ID, ONE: "1" * 40, TWO: "2" * 40, FOUR: "4" * 40, FIVE: "5" * 40}
@@ -82,8 +94,24 @@ def test_the_limit_of_the_deployment_file_returns_to_the_own_file_too(tmp_path):
     assert sent[1:] == [f"272 {FACTOR} 20", f"272 {OWN} CONFIG REWRITE"]
 
 
-@table(("primary", "is_told"), [("of this shard", ONE, True), ("of another", TWO, False)])
-def test_the_replicas_of_a_shard_end_their_wait_together(primary, is_told, tmp_path):
-    replies = WAITING | view({FIVE: f"slave {IDS[primary]} 0 0 5 connected"}) | {f"{FIVE}-INFO": server()}
-    told = [f"270 {FIVE} SCRIPT LOAD -- redkeep: r may be elected", f"272 {FACTOR} 0"]
-    assert sent_by_watch(tmp_path, replies) == (told if is_told else [f"270 {FACTOR} 0"])
+SIBLING, LIFTED = f"slave {IDS[ONE]} 0 0 5 connected", f"{FACTOR} 0"
+FILE = {f"{FIVE}-INFO": server(slave_repl_offset=1)}
+
+
+def further(**fields):
+    return {f"{FIVE}-INFO": server(slave_repl_offset=501, **fields)}
+
+
+@table(("line", "replies", "first"), [
+    ("an equal one", SIBLING, {f"{FIVE}-INFO": server()}, LIFTED),
+    ("a file that has more", SIBLING, FILE | {f"{FIVE}-CLIENT": description("/400+9000")},
+     f"{FIVE} SCRIPT LOAD -- redkeep: r may be elected"),
+    ("a file that has less", SIBLING, FILE | {f"{FIVE}-CLIENT": description("/400+0")}, LIFTED),
+    ("of another shard", SIBLING.replace(IDS[ONE], IDS[TWO]), further(), LIFTED),
+    ("it must not be promoted", SIBLING.replace("slave", "slave,nofailover"), further(), LIFTED),
+    ("it has outlived the primary", SIBLING, further(master_link_down_since_seconds=400), f"{FIVE} CLUSTER FAILOVER FORCE"),
+])  # fmt: skip
+def test_only_the_best_replica_of_a_shard_ends_its_wait(line, replies, first, tmp_path):
+    sent = sent_by_watch(tmp_path, WAITING | view({FIVE: line}) | replies)
+    assert sent[0] == f"270 {first}"
+    assert any(LIFTED in line for line in sent) == (first == LIFTED)

@@ -31,7 +31,7 @@ def test_replica_is_ahead(disk, replica, ahead, tmp_path):
     variables = dict.fromkeys(("EMPTY", "DISK_COMPLETE", "DISK_CUT"), "false")
     variables |= dict.fromkeys(("DISK_REPLID", "STOPPED_AT", "K_REACHED", "K_REPLICAS"), "")
     variables |= {"MODE": "standalone", "PERSISTENCE": "aof", "K_ID": ID} | disk
-    code = 'NEWEST=$(($(date +%s) - 100)); is_ahead 192.0.2.1,6379 "$1"'
+    code = 'query() { :; }; NEWEST=$(($(date +%s) - 100)); is_ahead 192.0.2.1,6379 "$1"'
     status, _ = call(
         "gate", code, info(role="slave", master_replid=ID, **replica), folder=tmp_path, **variables
     )

@@ -13,6 +13,7 @@ from tests.unit.hostscripts.gateworld import (
     SILENT,
     TWO,
     aof_disk,
+    description,
     following,
     peers,
     run,
@@ -126,7 +127,7 @@ SYNCING = own(master_sync_in_progress=1) | sentinels(ITS_DOWN, ITS_DOWN)
     [
         ("it has synced", LINKED | sentinels(THEM), {}, 0),
         ("it had synced", own(master_link_down_since_seconds=0) | sentinels(ITS_DOWN), {}, 0),
-        ("Redis 6.0 was never linked", WAITING | own(master_link_down_since_seconds=NOW), {}, 272),
+        ("Redis 6.0 was never linked", WAITING | own(master_link_down_since_seconds=NOW), {}, 270),
         ("it was promoted", own(role="master"), {}, 0),
         (
             "the Sentinels still see its primary as down",
@@ -135,17 +136,17 @@ SYNCING = own(master_sync_in_progress=1) | sentinels(ITS_DOWN, ITS_DOWN)
             269,
         ),
         ("they are about to", LINKED | sentinels(LONG_A_REPLICA), {"from-2": sentinels(US)}, 2),
-        ("the primary stays away", WAITING, {}, 272),
+        ("the primary stays away", WAITING, {}, 270),
         ("no election is possible", own() | sentinels(ITS_DOWN), {}, None),
-        ("a majority comes late", own() | sentinels(ITS_DOWN), {"from-270": WAITING}, 600),
+        ("a majority comes late", own() | sentinels(ITS_DOWN), {"from-270": WAITING}, 539),
         ("the primary runs", WAITING | peers(PRIMARY), {}, None),
         ("the primary loads", WAITING | peers(server("master", loading=1)), {}, None),
-        ("the primary returns, and waits", WAITING, {"from-269": peers(BARRED)}, 600),
+        ("the primary returns, and waits", WAITING, {"from-269": peers(BARRED)}, 539),
         (
             "it fails at each start",
             WAITING | peers(server(loading=1)),
-            {"from-269": peers(server(loading=1, run_id="x"))},
-            539,
+            {"from-269": peers(server(loading=1, run_id="x")), "from-272": peers()},
+            272,
         ),
         ("a long full sync", SYNCING, {}, None),
         ("another server has ended the wait", WAITING | {f"{OWN}-SCRIPT-EXISTS": "1"}, {}, 2),
@@ -162,9 +163,61 @@ def test_a_restarted_replica_may_be_elected(replies, later, second, tmp_path):
     )
 
 
-def test_all_replicas_end_their_wait_together(tmp_path):
-    sent = run(tmp_path, "watch_bar", {}, WAITING | peers(two=BARRED), mode="sentinel", TIMES="270 272 ").sent
-    assert sent[:2] == [f"270 {TWO} SCRIPT LOAD -- redkeep: r may be elected", f"272 {LIFT}"]
+def loaded(address, marks, **fields):
+    """A restarted replica that has loaded an append-only file."""
+    reply = server(of=ONE, slave_priority=0, slave_repl_offset=1, master_replid=OTHER_ID, **fields)
+    return {f"{address}-INFO": reply, f"{address}-CLIENT": description(marks)}
+
+
+RELEASE = f"{TWO} SCRIPT LOAD -- redkeep: r may be elected"
+OUTLIVED = server(master_link_down_since_seconds=400, slave_repl_offset=501)
+LONG_DOWN = sentinel(ONE, "master,s_down,o_down,disconnected", o_down_time=3001, failover_timeout=10000)
+
+
+@table(
+    ("replies", "first"),
+    [
+        ("equal copies", peers(two=BARRED), LIFT),
+        ("a higher offset", peers(two=server(slave_priority=0, slave_repl_offset=501)), RELEASE),
+        ("a file that has more", loaded(TWO, "/400+9000"), RELEASE),
+        ("a file that has less", loaded(TWO, "/400+0"), LIFT),
+        ("our file has more", peers(two=BARRED) | loaded(OWN, "/400+9000"), LIFT),
+        ("our file has less", peers(two=BARRED) | loaded(OWN, "/400+0"), RELEASE),
+        ("we are empty", peers(two=BARRED) | own(keys=False, slave_repl_offset=1), RELEASE),
+        ("the other one still loads", loaded(TWO, "/400+0", loading=1), None),
+        (
+            "the owner has barred it",
+            peers(two=server(slave_priority=0, master_link_status="up", slave_repl_offset=501)),
+            LIFT,
+        ),
+        (
+            "one has outlived the primary",
+            peers(two=OUTLIVED) | sentinels(*[LONG_DOWN] * 3) | {f"{SENTINELS[2]}-SENTINEL-CKQUORUM": "+OK"},
+            f"{SENTINELS[2]} SENTINEL FAILOVER main",
+        ),
+    ],
+)
+def test_only_the_best_copy_becomes_electable(replies, first, tmp_path):
+    sent = run(tmp_path, "watch_bar", {}, WAITING | replies, mode="sentinel", TIMES="270 272 ").sent
+    assert sent[:1] == ([f"270 {first}"] if first else [])
+    assert any(LIFT in line for line in sent) == (first == LIFT)
+
+
+@table(
+    ("other", "noted"),
+    [
+        ("it is newer", loaded(TWO, "/400+9000"), f"{NOW + 268} {TWO} {NOW - 100}"),
+        ("it might be", loaded(TWO, "/400+9"), f"{NOW + 268} {ME} 0 {TWO} {NOW - 100}"),
+        (
+            "its wait ends first",
+            loaded(TWO, "") | {f"{TWO}-CLIENT": description("/400+0", NOW + 50)},
+            f"{NOW + 50} {ME} 0",
+        ),
+    ],
+)
+def test_the_end_of_the_wait_is_noted_for_the_alerts(other, noted, tmp_path):
+    result = run(tmp_path, "watch_bar", {}, WAITING | other, mode="sentinel", TIMES="2 ")
+    assert (result.data / "gate.until").read_text() == f"{NOW + 268} {noted}\n"
 
 
 NAMED, MOST = own() | ALL_US, own() | sentinels(US, US)
@@ -186,13 +239,26 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
         ("it loads", NAMED | own(loading=1), "clean", {}, None),
         ("it is the target of a migration", NAMED | own("10.0.0.2,6380"), "clean", {}, None),
         ("crashed", NAMED | peers(BARRED), "", {}, f"240 {PROMOTE}"),
-        ("crashed, and all are back", NAMED | peers(BARRED, FURTHER), "", {}, f"2 {PROMOTE}"),
+        (
+            "crashed, and all are back",
+            NAMED | own(slave_repl_offset=1) | peers(BARRED, FURTHER),
+            "",
+            {},
+            f"2 {PROMOTE}",
+        ),
+        (
+            "a replica is proved to have more",
+            NAMED | loaded(OWN, "/400+0") | peers(BARRED) | loaded(TWO, "/400+30"),
+            "",
+            {},
+            f"2 {RELEASE}",
+        ),
         (
             "with an older snapshot",
             NAMED | peers(BARRED, FURTHER),
             "",
             RDB,
-            f"2 {ONE} SCRIPT LOAD -- redkeep: r may be elected",
+            f"2 {RELEASE}",
         ),
         (
             "a replica's snapshot cannot be compared",
@@ -227,6 +293,7 @@ def test_the_last_primary_takes_its_role_back(replies, stop, settings, first, tm
         ("it has synced", server(slave_priority=0, master_link_status="up"), "", True),
         ("it waits", server(slave_priority=0, uptime_in_seconds=269), "", False),
         ("it has waited", server(slave_priority=0, uptime_in_seconds=270), "", True),
+        ("another has more", server(slave_priority=0, uptime_in_seconds=270), f"OTHER='{FURTHER}';", False),
         (
             "the gate still watches",
             server(slave_priority=0, uptime_in_seconds=999),
@@ -237,8 +304,10 @@ def test_the_last_primary_takes_its_role_back(replies, stop, settings, first, tm
 )
 def test_the_timer_ends_a_bar_that_nothing_watches(reply, before, is_lifted, tmp_path):
     (tmp_path / "start.conf").touch()
-    code = f'lift_bar() {{ echo lifted; }}; {before} lift_forgotten_bar "$1"'
-    assert call("keep", code, reply, folder=tmp_path, MODE="sentinel")[1] == "lifted\n" * is_lifted
+    code = 'OWN=$1; query() { if [ $1 = 127.0.0.1,6379 ]; then echo "$OWN"; else echo "${OTHER-}"; fi; }; '
+    code += f'lift_bar() {{ echo lifted; }}; {before} lift_forgotten_bar "$1"'
+    settings = {"MODE": "sentinel", "ADDRESS": "10.0.0.1", "PORT": 6379, "PEERS": TWO}
+    assert call("keep", code, reply, folder=tmp_path, **settings)[1] == "lifted\n" * is_lifted
 
 
 def test_a_replica_that_is_promoted_while_it_waits_stays_the_primary(tmp_path):

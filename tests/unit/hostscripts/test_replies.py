@@ -98,7 +98,7 @@ def test_reply_of_a_sentinel(reply, understood, tmp_path):
     ("offsets", "best"), [((5, 9, 7), "1"), ((5, 5), "0"), ((COMMAND, 1), "1"), ((COMMAND,), "0"), ((), "")]
 )
 def test_replica_with_the_highest_offset_is_the_best(offsets, best, tmp_path):
-    code = 'BEST="" BEST_OFFSET=-1 i=0; for r; do consider_replica $((i++)) "$r"; done; echo -n "$BEST"'
+    code = 'forget_copies; i=0; for r; do consider_replica $((i++)) "$r"; done; echo -n "$BEST"'
     replies = [info(slave_repl_offset=offset) for offset in offsets]
     assert call("crashed", code, *replies, folder=tmp_path) == (0, best)
     assert not list(tmp_path.iterdir())

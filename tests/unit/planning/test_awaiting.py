@@ -10,7 +10,7 @@ from tests.unit.planning.test_replication import setup_of
 
 from redkeep.model.health import Condition
 from redkeep.model.topology import BAR, SentinelPeer, Unreachable
-from redkeep.planning.awaiting import needlessly_barred
+from redkeep.planning.awaiting import is_needlessly_barred
 from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.planning.recovery import promotions
 from redkeep.planning.switchover import setting_against_promotion
@@ -87,7 +87,7 @@ def test_apply_does_not_end_the_wait(states, steps):
 def test_nothing_waits_for_a_host_that_was_given_up(is_lost, count):
     desired, observed = observed_with("down barred barred")
     desired = replace(desired, lost_hosts=frozenset([desired.servers[0].host] * is_lost))
-    assert len(needlessly_barred(desired, observed)) == count
+    assert sum(is_needlessly_barred(desired, observed, n) for n in desired.servers[1:]) == count
 
 
 @pytest.mark.parametrize(("state", "may"), [("synced", True), ("barred", False), ("by-hand", False)])

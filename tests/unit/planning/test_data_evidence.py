@@ -12,13 +12,14 @@ from redkeep.model.descent import Position, fork_of, holds_writes_after
 from redkeep.model.topology import Listener
 from redkeep.planning.awaiting import current_wait
 from redkeep.planning.confirmed import confirmed_primaries
+from redkeep.planning.copies import best_replica
 from redkeep.planning.datadisk import check_data_disks
 from redkeep.planning.edits.heldback import until_restart, until_saved
 from redkeep.planning.growth.tocluster import _role_steps
 from redkeep.planning.provision import has_lost_its_files, has_no_data
 from redkeep.planning.quorum import can_elect
 from redkeep.planning.readdress import primary_by_roles
-from redkeep.planning.recovery import best_replica, lacks_majority
+from redkeep.planning.recovery import lacks_majority
 from redkeep.planning.refill import refill_steps
 from redkeep.planning.replication import current_primary, replication_steps
 from redkeep.planning.rollingrestart import rolling_restart

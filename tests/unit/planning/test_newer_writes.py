@@ -7,6 +7,7 @@ import pytest
 from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, observed, spec, view
 
+from redkeep.model.copies import Copy
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.migration.facts import can_partial_sync, newest_server
 from redkeep.planning.migration.latewrites import was_written
@@ -82,8 +83,10 @@ def test_whether_the_old_server_has_accepted_a_write(before, after, expected):
     ("both are primaries", "master", {"a": ("primary", 10)}, "a"),
 ])  # fmt: skip
 def test_the_server_with_writes_that_the_old_one_lacks(old, others, expected):
-    views = {name: Stub(role=role, offset=offset) for name, (role, offset) in others.items()}
-    assert newest_server({"role": old, "master_repl_offset": "9"}, views) == expected
+    views = {
+        name: Stub(role=role, copy=Copy(5, "a", offset=offset)) for name, (role, offset) in others.items()
+    }
+    assert newest_server({"role": old, "master_replid": "a", "master_repl_offset": "9"}, views) == expected
 
 
 @pytest.mark.parametrize(

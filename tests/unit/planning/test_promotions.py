@@ -15,9 +15,10 @@ from tests.unit.planning.test_replication import setup_of
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.model.topology import Address, ReplicaLine, SentinelPeer, Unreachable
+from redkeep.planning.copies import best_replica
 from redkeep.planning.differing import differing_replicas
 from redkeep.planning.readdress import primary_by_roles
-from redkeep.planning.recovery import best_replica, failed_primary, intact_copy, promotions
+from redkeep.planning.recovery import failed_primary, intact_copy, promotions
 from redkeep.planning.refill import refills
 from redkeep.planning.removal import check_leaving_nodes
 from redkeep.planning.successor import successor_steps

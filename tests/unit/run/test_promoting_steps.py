@@ -33,7 +33,7 @@ def flags_its_primary(*flags):
 
 def world_of(monkeypatch, text, changes):
     world = World(monkeypatch, text, changes)
-    world.stub(replication, "spawn_gate", "lift_bar")
+    world.stub(replication, "spawn_gate", "admit_alone")
     world.stub(successor, "point_sentinels_to")
     world.skip(switchover, "closing_commands", result=[])
     monkeypatch.setattr(failover, "time", clock(10))
@@ -57,7 +57,7 @@ def world_of(monkeypatch, text, changes):
     ("lost, and too few know one", "sentinel lost replica replica", [entries("s1", replicas=())], PROMOTED),
     ("lost, and they can elect", "sentinel lost replica replica", [], "EngineError"),
     ("only off, and they know no replica", "sentinel off replica replica", [entries(replicas=())], "EngineError"),
-    ("barred for a lost host", "sentinel lost replica replica", [barred(1)], "lift_bar 1; EngineError"),
+    ("barred for a lost host", "sentinel lost replica replica", [barred(1)], "admit_alone 1; EngineError"),
     ("barred for a host that can return", "sentinel off replica replica", [barred(1)], "EngineError"),
 ])  # fmt: skip
 async def test_apply_promotes_only_if_nothing_else_can(text, changes, expected, monkeypatch):

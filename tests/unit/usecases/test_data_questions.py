@@ -132,9 +132,9 @@ RETURNED = [barred(1, 2), entries(names=2)]
     ("a wait", "sentinel off replica replica", WAITING, f"{ASKED}; promote 1"),
     ("a wait, no consent", "sentinel off replica replica", [*WAITING, NO], f"{ASKED}; RefusedError"),
     ("a wait, another is newer", "sentinel off replica replica,offset=11", WAITING, "RefusedError *newer data"),
-    ("the last primary is back", "sentinel off replica replica", RETURNED, "RefusedError *newer data"),
-    ("it is the last primary", "sentinel off replica replica,offset=11", [*WAITING, entries(names=1)],
-     f"{ASKED}; promote 1"),
+    ("the last primary is back", "sentinel off replica replica,offset=11", RETURNED, "RefusedError *newer data"),
+    ("it is the last primary", "sentinel off replica replica", [*WAITING, entries(names=1)], f"{ASKED}; promote 1"),
+    ("offset 1 is not older", "sentinel off restarted,offset=1 replica", WAITING, f"{ASKED}; promote 1"),
     ("the wait ends meanwhile", "sentinel off replica replica", [*WAITING, now(2, role="primary")],
      f"{ASKED}; RefusedError"),
 ])  # fmt: skip

@@ -9,10 +9,10 @@ from dataclasses import replace
 from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, tcp_address, tls_options, user_option
-from redkeep.doctor.rulehelpers.dataloss import newest_copy
+from redkeep.doctor.rulehelpers.dataloss import doubt_about, newest_copy
 from redkeep.doctor.rulehelpers.ownservers import remedy_fix, restore_by_apply
 from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
@@ -186,6 +186,13 @@ def owners_down_fix(
         )
     commands = [promote_command(checkup, cluster, n) for n in replicas]
     step = tr("promote {replicas}:", replicas=listed(replicas))
+    doubts = [
+        doubt_about(new, (n for n, v in cluster.members if v.me.primary_id == new.cluster.me.primary_id))
+        for new in replicas
+        if new.cluster
+    ]
+    if unsure := joined(". ", filter(None, doubts)):
+        step = tr("promote {newest} ({doubt}):", newest=listed(replicas), doubt=unsure)
     if not cluster.has_majority:
         step = tr(
             "make sure that no old primary still serves clients (their writes would be lost), and {step}",

@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.topology import SentinelEntry, SentinelPeer
+from redkeep.model.copies import best_of, was_never_linked
+from redkeep.model.copytexts import ages, cannot_tell
+from redkeep.model.topology import NodeView, SentinelEntry, SentinelPeer
 
 
 def forget_risk(cluster: Cluster, node_id: str) -> str:
@@ -32,17 +34,22 @@ def forget_risk(cluster: Cluster, node_id: str) -> str:
 
 
 def newest_copy(replicas: Iterable[Node]) -> Node | None:
-    """Returns the replica with the newest data, but never an empty one that has not connected to its primary yet.
+    """Returns the replica with the newest data, but never an empty one that has not connected to its primary yet."""
+    return best_of((node, view.copy) for node, view in _copies(replicas))
 
-    A replica with keys is preferred even if its offset is lower, because a server has no offset after it has loaded
-    an append-only file.
-    """
-    copies = [
-        (node, view)
-        for node in replicas
-        if (view := node.live_view) and (view.keys or view.info.get("master_link_down_since_seconds") != "-1")
-    ]
-    return max(copies, key=lambda pair: pair[1].newness)[0] if copies else None
+
+def doubt_about(newest: Node, replicas: Iterable[Node]) -> str:
+    """Shows the replica and the others that might have newer data, with their ages. Empty if none might."""
+    view, others = newest.live_view, [(n.name, v.copy) for n, v in _copies(replicas) if n is not newest]
+    if view is None or not (unsure := cannot_tell(newest.name, view.copy, others)):
+        return ""
+    own = tr("{node} has {keys} keys{age}", node=newest.name, keys=view.keys, age=ages(view.copy))
+    return joined(". ", [own, unsure])
+
+
+def _copies(replicas: Iterable[Node]) -> list[tuple[Node, NodeView]]:
+    views = ((node, node.live_view) for node in replicas)
+    return [(node, view) for node, view in views if view and (view.keys or not was_never_linked(view.info))]
 
 
 def replicaof_risk(node: Node, primary: Node) -> str:

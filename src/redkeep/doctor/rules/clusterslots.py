@@ -22,6 +22,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
+from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node
@@ -190,7 +191,7 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
             ),
             Run("check", entry_node.address, "RESTARTED:PORT", "..."),
         )
-    node = max(restarted, key=lambda n: n.keys)
+    node = newest_copy(restarted) or restarted[0]
     add_slots = (
         "sed 's/^/CLUSTER ADDSLOTS /' | " + cli(checkup, node, "--pipe") + " 2>&1 | grep -v 'already busy'"
     )

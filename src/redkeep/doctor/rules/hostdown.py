@@ -14,7 +14,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, slots_text
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_now
-from redkeep.doctor.rulehelpers.dataloss import newest_copy, reset_risk
+from redkeep.doctor.rulehelpers.dataloss import doubt_about, newest_copy, reset_risk
 from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_shard
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
 from redkeep.doctor.rulehelpers.ownservers import remedy_fix, restore_by_apply
@@ -277,6 +277,11 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
     by_hand, newest = failover_fix(checkup, sentinel, entry), newest_copy(shard.replicas)
     if newest is None:
         return _outage_without_copy(checkup, shard, addresses, sentinel, entry)
+    if not checkup.spec and (unsure := doubt_about(newest, shard.replicas)):
+        why = tr("{doubt}. The Sentinels can promote the older one.", doubt=unsure)
+        advice = tr("save a copy of each replica's data folder, and promote {newest}:", newest=newest)
+        commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
+        return why, fix(advice, *commands, demote_advice(newest))
     peers = [peer for _, e in shard.sentinels for peer in e.replica_details]
     if not checkup.spec and all("s_down" in p.flags and checkup.at(p.address) is not newest for p in peers):
         why = tr(
@@ -386,6 +391,8 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
         )
         return why, _replace_host_fix(checkup, node.host, addresses)
     advice = tr("promote {newest}, which has the newest data:", newest=newest)
+    if unsure := doubt_about(newest, shard.replicas):
+        advice = tr("promote {newest} ({doubt}):", newest=newest, doubt=unsure)
     if len(shard.replicas) == 1:
         advice = tr(
             "promote {newest}. If there are more replicas, first compare them ({check}):",

@@ -116,7 +116,8 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
         )
     return tr(
         "{advice}. If it runs, allow {host} to connect. "
-        "If it is gone for good, promote the replica with the highest master_repl_offset (INFO replication)",
+        "If it is gone for good, {check} with the addresses of all replicas shows which one to promote",
+        check=Run("check").conditional,
         advice=start_advice(checkup, [address]),
         host=node.host,
     )

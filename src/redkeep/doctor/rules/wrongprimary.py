@@ -11,6 +11,7 @@ from redkeep.doctor.rulehelpers.promotion import promote_by_hand
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node
+from redkeep.model.copies import Copy, best_of
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import Address, NodeView
 
@@ -154,15 +155,8 @@ def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> F
         ),
         explain_command("wrong-primary"),
     )
-    if choices:
-        new = max(
-            choices,
-            key=lambda n: (
-                n.live_view.newness[:2] if n.live_view else (False, 0),
-                n.name in monitored,
-                n in loop,
-            ),
-        )
+    choices.sort(key=lambda n: (n.name not in monitored, n not in loop))
+    if new := best_of((n, n.live_view.copy if n.live_view else Copy(0)) for n in choices):
         others = [n for n in replicas if checkup.primary_of(n) is not new]
         fix = (
             tr("make the server with the newest data the primary:"),

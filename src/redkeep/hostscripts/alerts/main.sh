@@ -39,6 +39,8 @@ set -u
 
 #include alerts/replicas.sh
 
+#include alerts/waits.sh
+
 #include alerts/host.sh
 
 #include alerts/planned.sh
@@ -146,6 +148,7 @@ if [ "${1-}" = --servers ]; then
     exec 3<&-
     SEEN=$2 NOW=$(now) BASE=${SELF%/*/*}
     ask_servers
+    look_at_waits
     look_at_records
     exit 0
 fi

@@ -1,6 +1,6 @@
 # ---------------------------------------------------------------- the end of a restarted replica's wait in a Cluster
 # The engine elects no replica that has had no link since its start, however long its primary stays away. With this
-# setting at 0 it does (redis.conf), so the gate sets it after BAR_SECONDS. The election remains the engine's.
+# setting at 0 it does (redis.conf), so the gate sets it on the best replica after BAR_SECONDS. The election remains the engine's.
 # An empty replica waits for redkeep promote: its primary might only be cut off, with the only copy.
 #include bar/gate.sh
 AGE_LIMIT=cluster-replica-validity-factor
@@ -14,7 +14,7 @@ read_failed_primary() {
     primary=$NODE_PRIMARY
     while read -r line; do
         if ! read_node "$line" || node_is_myself; then continue; fi
-        if [ "$NODE_PRIMARY" = "$primary" ]; then SIBLINGS+=" $NODE_ADDRESS"; fi
+        if [[ $NODE_PRIMARY == "$primary" && $NODE_FLAGS != *,nofailover,* ]]; then SIBLINGS+=" $NODE_ADDRESS"; fi
         if ! node_owns_slots; then continue; fi
         primaries=$((primaries + 1))
         if node_is_failing; then
@@ -26,13 +26,19 @@ read_failed_primary() {
     [ -n "$FAILED" ] && [ $((voters * 2)) -gt "$primaries" ]
 }
 
-# release_siblings: ends their wait first, so that the engine can choose the best replica.
-release_siblings() {
-    local sibling
-    for sibling in $SIBLINGS; do
-        query "$sibling" SCRIPT LOAD "$(release_mark "$(query "$sibling" INFO)")" >/dev/null
-    done
-    if [ -n "$SIBLINGS" ]; then sleep_for 2; fi
+# end_cluster_wait: makes the best copy electable. True if that is ours.
+end_cluster_wait() {
+    if ! choose_copy "$SIBLINGS" || [ -z "$BEST" ]; then return 1; fi
+    log_choice
+    if is_best; then return 0; fi
+    if ! has_synced "$BEST_INFO"; then
+        release_replica "$BEST"
+    elif [ $((SECONDS - LAST_FORCE)) -ge 10 ]; then
+        # It has outlived the primary, and its data has become too old for the engine while no majority could vote.
+        LAST_FORCE=$SECONDS
+        query "$BEST" CLUSTER FAILOVER FORCE >/dev/null
+    fi
+    return 1
 }
 
 restore_age_limit() {
@@ -68,16 +74,16 @@ watch_cluster_bar() {
             waits=true
         else
             waits=true
-            if [ $((looked - since)) -ge $BAR_SECONDS ]; then
-                log "the primary has not returned within $BAR_SECONDS s: the Cluster may promote a replica with older data"
-                release_siblings
-            fi
-            if [ $((looked - since)) -ge $BAR_SECONDS ] || has_script "$me" "$(release_mark "$info")"; then
+            if has_script "$me" "$(release_mark "$info")" || { [ $((looked - since)) -ge "$BAR_SECONDS" ] && end_cluster_wait; }; then
                 if set_own 127.0.0.1 $AGE_LIMIT 0; then is_lifted=true; fi
+            elif [ $((looked - since)) -lt "$BAR_SECONDS" ]; then
+                note_wait $((since + BAR_SECONDS - looked)) "$SIBLINGS"
             fi
         fi
+        if ! $waits; then forget_wait; fi
         if $is_lifted && ! $waits && restore_age_limit; then is_lifted=false; fi
         sleep_for 1
     done
+    forget_wait
     if $is_lifted; then restore_age_limit; fi
 }

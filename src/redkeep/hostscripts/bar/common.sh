@@ -5,9 +5,10 @@
 # A second setting, which has no effect outside a Cluster, tells this bar from a priority that a person has set.
 # outdated.sh and redkeep promote reset that setting to take the bar over.
 #include lib/admin.sh
+#include bar/choice.sh
 BAR_MARK=cluster-replica-no-failover
-# With the election that follows, the wait stays below five minutes.
-BAR_SECONDS=270
+# With the election that follows, the wait stays below five minutes. Tests shorten it.
+BAR_SECONDS=${REDKEEP_TEST_BAR_SECONDS:-270}
 
 has_bar_mark() { [[ $'\n'$(ask_own 127.0.0.1 CONFIG GET $BAR_MARK) == *$'\n'yes* ]]; }
 
@@ -44,5 +45,9 @@ lift_bar() {
 # lift_forgotten_bar INFO: for the timer. watch_bar holds a lock on start.conf while it runs.
 lift_forgotten_bar() {
     if [ "$MODE" != sentinel ] || ! is_barred "$1" || ! flock -n 5 5<start.conf; then return 0; fi
-    if has_synced "$1" || { read_number uptime_in_seconds "$1" && [ "$VALUE" -ge $BAR_SECONDS ]; }; then lift_bar; fi
+    if has_synced "$1"; then
+        lift_bar
+    elif read_number uptime_in_seconds "$1" && [ "$VALUE" -ge "$BAR_SECONDS" ] && choose_copy "$PEERS" && is_best; then
+        lift_bar
+    fi
 }

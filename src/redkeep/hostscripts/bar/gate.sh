@@ -29,13 +29,27 @@ note_stop() {
 # A server cannot change the settings of another one. This empty script in the cache of a barred replica ends its wait.
 release_mark() { printf -- '-- redkeep: %s may be elected' "$(field run_id "$1")"; }
 
-# release_replicas [ADDRESS]: ends the wait of that peer, or of all.
-release_replicas() {
-    local peer info
-    for peer in ${1:-$PEERS}; do
-        info=$(query "$peer" INFO)
-        if is_barred "$info"; then query "$peer" SCRIPT LOAD "$(release_mark "$info")" >/dev/null; fi
+# release_replica ADDRESS: ends the wait of that peer.
+release_replica() {
+    local info
+    info=$(query "$1" INFO)
+    if [ "$MODE" = cluster ] || is_barred "$info"; then query "$1" SCRIPT LOAD "$(release_mark "$info")" >/dev/null; fi
+}
+
+# end_wait: makes the best copy electable. True if that is ours. Needs read_sentinels.
+end_wait() {
+    local sentinel
+    if ! choose_copy "$PEERS" || [ -z "$BEST" ]; then return 1; fi
+    log_choice
+    if is_best; then return 0; fi
+    release_replica "$BEST"
+    if ! has_synced "$BEST_INFO"; then return 1; fi
+    # It has outlived the primary. A Sentinel that has started later rejects it, because its link has been down for too long.
+    FOLLOWED=${ELECTED_HOST,,},$ELECTED_PORT
+    for sentinel in $SENTINELS; do
+        if [ "${sentinel%,*}" = "${BEST%,*}" ]; then SENTINELS=$sentinel ask_for_failover between_attempts; fi
     done
+    return 1
 }
 
 sentinel_count() { wc -w <<<"$SENTINELS"; }
@@ -72,24 +86,28 @@ follows_member() {
 # switchover, and the hosts stopped before a successor was announced. Prints wait, resume (take the role back) or yield
 # (let another replica be elected). Needs read_sentinels, and the peers' INFO in REPLIES.
 step_of_last_primary() {
-    local info offset all_answer=true is_ahead=false
+    local i info own all_answer=true is_ahead=false
     if [[ $FLAGS == *failover_in_progress* || -e gate.resumes ]] || ! field_is loading 0 "$1" || ! follows_member "$1"; then
         echo wait
         return
     fi
-    offset=$(number_field slave_repl_offset "$1")
-    for info in "${REPLIES[@]}"; do
+    read_copy "127.0.0.1,$PORT" "$1"
+    own=$VALUE
+    for i in "${!REPLIES[@]}"; do
+        info=${REPLIES[i]}
         if field_is role master "$info" || is_candidate "$info"; then # the Sentinels end this by themselves
             echo wait
             return
         fi
         if ! field_is loading 0 "$info"; then all_answer=false; fi
         if ! has_keys "$info"; then continue; fi
-        if ! has_keys "$1"; then is_ahead=true; fi
-        if [[ $PERSISTENCE == *aof* ]]; then continue; fi
-        if ! read_number slave_repl_offset "$info"; then
-            all_answer=false
-        elif [ "$VALUE" -gt "${offset:-0}" ]; then
+        if [[ $PERSISTENCE != *aof* ]] && ! read_number slave_repl_offset "$info"; then all_answer=false; fi
+        read_copy "${TARGETS[i]}" "$info"
+        # The last primary had every write. So its append-only file is the better one, unless the opposite is proved.
+        if [[ $PERSISTENCE == *aof* ]] && has_keys "$1"; then
+            compare_copies "$VALUE" "$own"
+            if [ "$VALUE" = newer ]; then is_ahead=true; fi
+        elif is_better "$VALUE" "$own"; then
             is_ahead=true
         fi
     done
@@ -130,14 +148,14 @@ restarts_wait() {
 # would_replace_primary OWN_INFO WAITED: true while our primary accepts writes, but the Sentinels have not noticed its
 # return. They would promote the first replica that may be promoted. They ask for its role every 10 s.
 would_replace_primary() {
-    if ! field_is master_link_status up "$1" || [ "$2" -ge $BAR_SECONDS ]; then return 1; fi
+    if ! field_is master_link_status up "$1" || [ "$2" -ge "$BAR_SECONDS" ]; then return 1; fi
     read_sentinels
     [[ $FLAGS == *o_down* || $REPLICA_FOR_MS -gt 9000 ]]
 }
 
 # watch_bar: runs after a start, and returns when the bar has ended. The wait counts only while the Sentinels could elect.
 watch_bar() {
-    local me=127.0.0.1,$PORT info primary seen='' began looked=0 since
+    local me=127.0.0.1,$PORT info primary seen='' began looked=0 since limit
     exec 5<start.conf
     flock 5 # a watch_bar from before the last restart might still run
     began=$(uptime_seconds) since=$began
@@ -160,28 +178,32 @@ watch_bar() {
                 break
             fi
             read_sentinels
+            limit=$BAR_SECONDS
             if ! most_sentinels_answer; then
                 since=$looked
             elif is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
+                limit=$SUCCESSOR_SECONDS
                 set_targets "$PEERS"
                 query_all INFO
                 case $(step_of_last_primary "$info" $((looked - since))) in
                     resume) resume_role && continue ;;
-                    yield) release_replicas ;;
+                    yield) if choose_copy "$PEERS" && [ -n "$BEST" ]; then release_replica "$BEST"; fi ;;
                 esac
             else
                 primary=$(query "$ELECTED_HOST,$ELECTED_PORT" INFO)
                 if restarts_wait "$primary" "$seen"; then since=$looked seen=$(field run_id "$primary"); fi
             fi
-            if [ $((looked - since)) -ge $BAR_SECONDS ]; then
-                log "the primary has not returned within $BAR_SECONDS s: the Sentinels may promote a replica with older data"
-                release_replicas # first, so that they can choose the best one
-                sleep_for 2
+            if [ "$since" = "$looked" ]; then
+                forget_wait
+            elif [ $((looked - since)) -lt "$BAR_SECONDS" ]; then
+                note_wait $((since + limit - looked)) "$PEERS"
+            elif end_wait; then
                 lift_bar
                 break
             fi
         fi
         if [ $(($(uptime_seconds) - began)) -lt 10 ]; then sleep_for 0.05; else sleep_for 0.3; fi
     done
+    forget_wait
     exec 5<&-
 }

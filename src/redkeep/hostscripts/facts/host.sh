@@ -100,7 +100,7 @@ done
 echo @replicaof; as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
 echo @sentinels; as_user "$SERVER_USER" grep -saE '^(bind |sentinel (auth-|sentinel-|announce-|rename-command))' \
     /dev/null "$BASE"/*/data/sentinel.conf
-echo @marks; as_user "$SERVER_USER" grep -saoE '^(majority|address|slots [0-9,-]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|ROLE|ID|KEYS) [0-9a-z, ]+$' \
+echo @marks; as_user "$SERVER_USER" grep -saoE '^(majority|address|slots [0-9,-]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|STALE|ROLE|ID|KEYS) [0-9a-z, ]+$' \
     /dev/null "$BASE"/*/data/kept/current/state "$BASE"/*/data/gate.waits "$BASE"/*/data/.redkeep-refill "$BASE"/*/data/nodes.conf
 echo @installed; [ $manager != systemd ] || [ ! -e "$BASE/identity" ] ||
     grep -shE "^Description=.* of ${BASE##*/}\$" /etc/systemd/system/redkeep-"${BASE##*/}"-*[0-9].service

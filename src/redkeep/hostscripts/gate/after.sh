@@ -58,17 +58,15 @@ take_back() {
 promotion_mark() { printf -- '-- redkeep: promoted by the operator to %s' "$(field master_replid "$1")"; }
 
 # read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST (the peer with
-# the highest offset). If a third server is already the primary, makes this node its replica permanently and exits.
+# the newest data). If a third server is already the primary, makes this node its replica permanently and exits.
 read_replicas() {
-    local i
+    local i copy
     other=$(<gate.returns) other_info='' FURTHEST=$other
     set_targets "$PEERS"
     query_all INFO
     for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || other_info=${REPLIES[i]}; done
-    BEST=$other BEST_OFFSET=0
+    forget_copies
     consider_replica "$other" "$other_info"
-    # An append-only file has every write, but not the offset, which is 1 after a restart.
-    if [ "$BEST_OFFSET" -le 1 ] && { has_keys "$other_info" || [ "$(field loading "$other_info")" = 1 ]; }; then BEST_OFFSET=$((2 ** 62)); fi
     for i in "${!TARGETS[@]}"; do
         [ "${TARGETS[i]}" != "$other" ] && ! is_outdated "${TARGETS[i]}" || continue
         if [ "$(field role "${REPLIES[i]}")" = master ]; then
@@ -76,7 +74,11 @@ read_replicas() {
             rm -f gate.returns
             exit
         fi
-        consider_replica "${TARGETS[i]}" "${REPLIES[i]}" && FURTHEST=$BEST
+        # The other server had the newest data. If it has restarted, only a proof that it has lost some counts.
+        read_copy "${TARGETS[i]}" "${REPLIES[i]}"
+        copy=$VALUE
+        compare_copies "$copy" "${CONSIDERED[0]}"
+        if [ "$VALUE" = newer ] && consider_copy "${TARGETS[i]}" "$copy"; then FURTHEST=$BEST; fi
     done
 }
 

@@ -213,7 +213,10 @@ gate_cluster() {
         [ -z "$PREDECESSOR" ] || continue
         TARGETS=("${REPLICAS[@]}")
         read_peers
-        if [ -n "$AHEAD" ]; then
+        if [ -n "$AHEAD" ] && awaits_other_disks "$REPLICA_ABSENT"; then
+            wait_for_other_disks
+            continue
+        elif [ -n "$AHEAD" ]; then
             request_election
             continue
         fi
@@ -231,6 +234,8 @@ gate_cluster() {
             wait_for_certificates
         elif ABSENT=$REPLICA_ABSENT && awaits_replicas; then
             wait_for_replicas
+        elif awaits_other_disks "$REPLICA_ABSENT" || { [ -z "$ANSWERING_IDS" ] && awaits_other_disks yes $((12 * WAIT_PEERS)); }; then
+            wait_for_other_disks # while no node answers, the Cluster is down anyway
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that might be ahead:${MAYBE_AHEAD//,/:}"
         elif $MISSING && may_wait_longer; then

@@ -15,6 +15,7 @@ allow_start() {
     forget_folder
     $WAS_PRIMARY || forget_position
     choose_snapshot
+    note_copy
     bar_replica
     note_stop
     if ! (keep_files $STARTS_AS); then
@@ -125,7 +126,8 @@ may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 #   ABSENT               not empty if a peer is silent or stopped
 read_peers() {
     local i info
-    AHEAD='' BEST='' BEST_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT='' ABSENT=''
+    AHEAD='' NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT='' ABSENT=''
+    forget_copies
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all INFO
     for i in "${!TARGETS[@]}"; do
@@ -144,6 +146,7 @@ read_peers() {
             continue
         fi
         read_field role "$info" || ABSENT=yes
+        if field_is role slave "$info" && ! was_never_linked "$info"; then OUTLIVED=true; fi
         if is_silent "$info"; then
             note_bad_certificate "${TARGETS[i]}" "$info"
             SILENT+="${SILENT:+, }${TARGETS[i]/,/:} (${info%%$'\n'*})"

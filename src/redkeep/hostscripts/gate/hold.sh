@@ -52,6 +52,7 @@ release_hold() {
             ! follow_elected || return
             [ $((SEE_IT_UP * 2)) -gt "$ANSWERING" ] && [ -n "$loaded_at" ] || up_since=$SECONDS
             if awaits_successor $(($(uptime_seconds) - began)); then
+                note_wait $((began + SUCCESSOR_SECONDS - $(uptime_seconds))) ''
                 sleep_for 0.5
             elif may_release $((SECONDS - up_since)) $((SECONDS - ${loaded_at:=$SECONDS})); then
                 set_primary "$me" NO ONE

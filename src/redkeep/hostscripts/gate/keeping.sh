@@ -23,7 +23,9 @@ has_never_run() {
 # keep_files primary|replica: runs just before the server starts in this role. Records a loss that is known by now.
 keep_files() {
     local until had_keys reason
-    lock_kept && read_state && link_files && use_new_links || return
+    lock_kept && read_state || return
+    if ! aof_is_linked; then K_POSITIONS=''; fi
+    link_files && use_new_links || return
     until=$(last_write_time "$1") had_keys=$K_KEYS
     [ "$DISK_CUT" = false ] && [ -z "$LOAD_ERROR" ] || K_OFFSET=
     if [ -n "$LOAD_ERROR" ]; then

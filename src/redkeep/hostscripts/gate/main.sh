@@ -4,14 +4,14 @@
 # make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
 # gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
-# gate --after N: runs in the background after a start; see release_hold, watch_bar, watch_cluster_bar and take_back.
+# gate --after N: runs in the background after a start; see show_copy, release_hold, watch_bar, watch_cluster_bar and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
 # A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
 # Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine. A
-# replica then stays out of elections until it has synced, for five minutes at most (bar/).
+# replica then stays out of elections until it has synced. After five minutes, the best one may be elected (bar/).
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
@@ -27,6 +27,8 @@
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   gate.copy     how new the data was at the last start (position.sh)
+#   gate.until    when the wait of this restarted server ends, and with which copy (bar/choice.sh)
 #   gate.stop     what the last stop means for the next primary (bar/gate.sh)
 #   gate.saves, gate.resumes, start.conf   a start from the snapshot of a planned stop; see resume/common.sh
 #   kept/         the files that a start or a full sync replaced; see keep/main.sh
@@ -38,6 +40,7 @@ set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
 #include lib/client.sh
+#include lib/copies.sh
 #include lib/datadisk.sh
 
 #include lib/rdb.sh
@@ -54,6 +57,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/mend.sh
 
 #include gate/keeping.sh
+#include gate/position.sh
 #include gate/restored.sh
 #include resume/gate.sh
 
@@ -123,6 +127,7 @@ gate() {
 # Sentinel that promoted it still names the old primary.
 after_start_with_sentinels() {
     if is_replica && [ "$FOLLOWED" = "$HOLD" ]; then release_hold; fi
+    forget_wait
     if is_replica; then
         watch_bar
         offer_for_election
@@ -155,6 +160,7 @@ BOOT=$(</proc/sys/kernel/random/boot_id)
 
 case $OPTION in
     --after)
+        show_copy &
         if [ "$MODE" = cluster ]; then
             watch_cluster_bar
             exit 0

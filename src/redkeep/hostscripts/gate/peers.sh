@@ -34,6 +34,14 @@ wait_for_replicas() {
         "might have a better copy have not started (limit: $((12 * WAIT_PEERS)) s)"
 }
 
+# awaits_other_disks ABSENT [SECONDS]: true for a while after a power cut, if replicas have not started, and none has
+# outlived us. Their disks can have writes that ours lacks. An alert needs longer to announce the replicas' own wait.
+OUTLIVED=false
+awaits_other_disks() {
+    [[ -n $1 && $PERSISTENCE != none ]] && ! $LOST_NOTHING && ! $OUTLIVED && has_rebooted && [ "$SECONDS" -lt "${2:-$((3 * WAIT_PEERS))}" ]
+}
+wait_for_other_disks() { delay_start 0.2 "this node's files might lack writes, and not all replicas have started"; }
+
 # limit_election: call it in each round in which the election of a replica is due. A killed primary lacks two seconds of
 # writes at most, and usually none, which is no reason for an outage without end. So after a minute, NO_ELECTION says that
 # its replicas no longer count as ahead. Each of them keeps its files before it copies ours (keep/main.sh).
@@ -45,12 +53,9 @@ limit_election() {
     fi
 }
 
-# is_outdated ADDRESS: true if that server has missed a restore, and still has the keys from before it (outdated.sh).
-is_outdated() { [ -e "${NODE-}/../outdated/servers/$1" ]; }
-
 # is_ahead ADDRESS INFO: true if this replica has, or might have, writes that our disk lacks.
 is_ahead() {
-    local replica=$1 down now
+    local replica=$1 down now copy
     shift
     [ "$(field role "$1")" = slave ] && ! is_outdated "$replica" || return 1
     if $EMPTY; then
@@ -71,20 +76,29 @@ is_ahead() {
         [ -n "$STOPPED_AT" ] && [ "$down" -ge 0 ] && [ "$down" -lt 1000000000 ] && [ $((now - down)) -gt $((STOPPED_AT + 120)) ]
         return
     fi
+    # For a replica that has outlived us, the rules below are enough, and read no append-only file.
+    if [[ $PERSISTENCE != *aof* ]] || was_never_linked "$1"; then
+        read_copy "$replica" "$1"
+        copy=$VALUE
+        read_own_copy
+        compare_copies "$copy" "$VALUE"
+        case $VALUE in
+            newer) return 0 ;;
+            equal | not-newer | older) return 1 ;;
+        esac
+        # A snapshot can be minutes old.
+        if [[ $PERSISTENCE != *aof* ]] && was_never_linked "$1" && is_better "$copy" "$OWN_COPY"; then return 0; fi
+    fi
     if [ "$(field loading "$1")" = 1 ]; then
         is_maybe_ahead "$replica" || was_in_sync "$replica"
         return
     fi
-    if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
-        ! read_number slave_repl_offset "$1" || [ "$VALUE" -gt "$DISK_OFFSET" ] # same replication ID: comparable offsets
-        return
-    fi
+    if [ -n "$DISK_REPLID" ] && field_is master_replid "$DISK_REPLID" "$1" && ! read_number slave_repl_offset "$1"; then return 0; fi
     if [[ $PERSISTENCE == *aof* && -n $K_REACHED ]] && ! $DISK_CUT && field_is master_replid "$K_ID" "$1"; then
         ! read_number slave_repl_offset "$1" || [ "$VALUE" -ge "$K_REACHED" ] || return 1 # behind at keep's last look
     fi
-    # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started
-    # together with this node, and its data also comes only from a disk. The two disks cannot be compared. If ours is
-    # intact, it is the better one; the replica then keeps its files before it copies ours (keep/main.sh).
+    # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start, and the comparison
+    # could not tell. If our disk is intact, it is the better one; the replica keeps its files before it copies ours.
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
         is_maybe_ahead "$replica" || { has_keys "$1" && was_in_sync "$replica"; } || return 1
         down=0

@@ -146,6 +146,12 @@ wait_for_hosts() {
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
 }
 
+# might_be_outdone: true while an absent server might have much more than the replica AHEAD. That replica is nearly
+# current if it is ahead of an intact append-only file.
+might_be_outdone() {
+    [ -n "$ABSENT" ] && { [[ $PERSISTENCE != *aof* ]] || $EMPTY || $DISK_CUT || $DISK_COMPLETE || awaits_other_disks "$ABSENT"; }
+}
+
 # gate_replication: waits until this former primary may start, as the primary or as a replica.
 gate_replication() {
     local sentinels answering_text
@@ -179,12 +185,15 @@ gate_replication() {
         elif [[ $FLAGS == *failover_in_progress* ]]; then
             delay_start 0.1 "the Sentinels are electing a primary"
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
-            if [ -z "$ABSENT" ]; then release_replicas "$AHEAD"; fi # no server with newer data is left to wait for
+            if ! might_be_outdone; then release_replica "$AHEAD"; fi
             delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
                 "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
             if [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] || [[ $FLAGS == *_down* ]]; then limit_election; fi
         elif [ -n "$AHEAD" ]; then
-            if [ -n "$SILENT" ] && may_wait_longer; then
+            if awaits_other_disks "$ABSENT"; then
+                wait_for_other_disks
+                continue
+            elif [ -n "$SILENT" ] && may_wait_longer; then
                 delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
                 continue
             fi
@@ -208,6 +217,8 @@ gate_replication() {
             wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
         elif awaits_replicas; then
             wait_for_replicas
+        elif awaits_other_disks "$ABSENT"; then
+            wait_for_other_disks
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that were ahead:${MAYBE_AHEAD//,/:}"
         elif [ -n "$SILENT" ] && may_wait_longer; then

@@ -3,7 +3,7 @@
 # look [--stopping]: records a loss that happened since the last look, and remembers the server's present state. Sets INFO.
 # Fails if a record or the links could not be made.
 look() {
-    local _ status
+    local _ status was_linked
     lock_kept || return
     load_state
     record_late
@@ -15,8 +15,13 @@ look() {
         read_history || return
         if [ -z "$INFO" ]; then break; fi
         if [ "$EVENTS" != 0 ]; then continue; fi
-        if ! remember_info "${1-}" || ! use_new_links; then return 1; fi
-        if [ $status = 0 ]; then break; fi # a rewrite that ends can delete a file before it is linked
+        if ! remember_info "${1-}"; then return 1; fi
+        was_linked=true
+        if ! aof_is_linked; then was_linked=false; fi
+        remember_position
+        if ! use_new_links; then return 1; fi
+        # A rewrite that ends can delete a file before it is linked. A position needs an INFO that is newer than the links.
+        if [ $status = 0 ] && { $was_linked || ! aof_is_linked; }; then break; fi
     done
     [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || K_STOPPED=$(now)
     [ -n "$K_ROLE" ] || return $status # the server has never answered
@@ -147,7 +152,7 @@ follow_start() {
         { : >kept/current/asked; } 2>/dev/null
         if read_info; then
             state=
-            for name in role master_link_status master_replid; do
+            for name in role master_link_status aof_rewrite_in_progress aof_rewrite_scheduled master_replid; do
                 read_field $name "$INFO"
                 state+=${state:+,}$VALUE
             done

@@ -32,6 +32,9 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include keep/offsets.sh
 
+#include lib/copies.sh
+#include keep/position.sh
+
 #include keep/look.sh
 
 #include keep/expire.sh

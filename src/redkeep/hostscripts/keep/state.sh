@@ -13,6 +13,8 @@
 #   K_CONFIRMED HOST,PORT=TIME for each replica: it has confirmed all writes up to that time
 #   K_HEARD     for a replica, ID,OFFSET,TIME of its primary at the last looks, the newest first; model/dataage.py reads it
 #   K_CURRENT   for a replica, a time up to which it had all writes of its primary
+#   K_LINEAGE   the replication ID at the last look, the ID before it, and the offset at which that has ended
+#   K_POSITIONS OFFSET+SIZE of the append-only file at the last looks, the newest first (keep/position.sh)
 #   K_OTHERS    in a Cluster, the IDs of the primaries of the other shards
 #   K_KEYS      "no" if the running server had no keys at K_AT
 #   K_AOF       "aof" or "none": whether it wrote an append-only file at K_AT. That can change without a restart
@@ -28,7 +30,7 @@
 # The empty file kept/current/failed says that a record is due, and could not be written.
 #include aof/layout.sh
 #include keep/copy.sh
-K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC FOREIGN ERROR LAST OUTDATED'
+K_NAMES='AT STOPPED ROLE ID OFFSET REACHED MARKS OWN_IDS PRIMARY REPLICAS CONFIRMED HEARD CURRENT OTHERS KEYS AOF SYNCED STALE SIZES LOG SYNC FOREIGN ERROR LAST OUTDATED LINEAGE POSITIONS'
 
 # load_state: fails if nothing is remembered.
 # shellcheck disable=SC2034 # save_state reads the variables by name
@@ -36,7 +38,7 @@ load_state() {
     local name value
     K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_REPLICAS='' K_KEYS='' K_SYNCED='' K_FOREIGN=''
     K_OTHERS='' K_REACHED='' K_AOF='' K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST='' K_MARKS=''
-    K_CONFIRMED='' K_HEARD='' K_CURRENT='' K_OUTDATED=''
+    K_CONFIRMED='' K_HEARD='' K_CURRENT='' K_OUTDATED='' K_LINEAGE='' K_POSITIONS=''
     [ -s kept/current/state ] || return
     while read -r name value; do
         case $name in AT | STOPPED | OFFSET | REACHED | SYNCED | STALE | CURRENT) is_number "$value" || continue ;; esac

@@ -28,14 +28,6 @@ field_is() { read_field "$1" "$3" && [ "$VALUE" = "$2" ]; }
 
 has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
 
-# consider_replica ADDRESS INFO: makes ADDRESS the BEST if its replication offset is above BEST_OFFSET. Callers begin
-# with BEST='' and BEST_OFFSET=-1. A replica that reports no offset is chosen only if there is no other.
-# shellcheck disable=SC2034 # each program uses only some of these variables
-consider_replica() {
-    read_number slave_repl_offset "$2" || VALUE=0
-    [ "$VALUE" -gt "$BEST_OFFSET" ] && BEST=$1 BEST_OFFSET=$VALUE
-}
-
 # read_node LINE: parses a line of CLUSTER NODES or nodes.conf. Fails for any other line. Sets:
 #   NODE_ID, NODE_PRIMARY  its ID, and the ID of its primary or "-"
 #   NODE_ADDRESS           HOST,PORT

@@ -17,6 +17,7 @@ set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
 #include lib/client.sh
+#include lib/copies.sh
 #include lib/admin.sh
 #include lib/readers.sh
 
@@ -51,7 +52,8 @@ is_primary() {
 # first has the highest offset. Also sets REPLIES. Fails if there is none.
 find_candidates() {
     local i allowed=''
-    CANDIDATES=() BEST_OFFSET=-1 OBSTACLE="none of its replicas has a link"
+    CANDIDATES=() OBSTACLE="none of its replicas has a link"
+    forget_copies
     for i in "${TARGETS[@]}"; do
         if [[ " ${1-$i} " == *" $i "* ]]; then allowed+=" $i"; fi
     done

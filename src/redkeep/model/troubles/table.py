@@ -55,6 +55,14 @@ OUT_OF_SYNC = Alert(
     values.out_of_sync,
     lambda nodes: tr("In sync again: {nodes}", nodes=nodes),
 )
+_WAITING = Alert(
+    "waiting",
+    "0 a 1772331540 b:6379 1772331240 c:6379 0",
+    values.waiting,
+    lambda shards: tr("The wait of {shards} for newer data has ended", shards=shards),
+    subject="shard",
+    is_local=True,
+)
 _NO_FAILOVER = Alert(
     "no-failover",
     "0 a:6379 barred",
@@ -112,7 +120,7 @@ _BACKUP_OVERDUE = Alert(
     noticed_within_s=1200,
 )
 #: In a message, these come first. The other alerts follow in the order of the table.
-LEADING_ALERTS = (NO_WRITES, FAILOVER, NODE_DOWN, MISSING_WRITES)
+LEADING_ALERTS = (NO_WRITES, _WAITING, FAILOVER, NODE_DOWN, MISSING_WRITES)
 
 # ---------------------------------------------------------------- why a kind has no alert
 

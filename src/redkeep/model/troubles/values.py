@@ -47,6 +47,26 @@ def overdue(_: str, what: str, second: str) -> str:
     return tr("a backup is overdue: none is verified")
 
 
+def waiting(_: str, absent: str, end: str, best: str, written: str, *doubt: str) -> str:
+    """``absent`` are hosts or servers. ``doubt`` is another replica and the time of its last write; 0 is unknown."""
+    exact = "%m-%d %H:%M:%S %Z"
+
+    def copy(node: str, second: str) -> str:
+        if not int(second):
+            return tr("{node} (data of unknown age)", node=node)
+        return tr("{node} (last write: {time})", node=node, time=moment(second, exact))
+
+    text = tr(
+        "start {absent} by {time}, because it may have the newest data. Otherwise {best} becomes the primary",
+        absent=", ".join(dict.fromkeys(absent.split(","))),
+        time=moment(end, exact),
+        best=copy(best, written),
+    )
+    if doubt:
+        text += tr(". Redkeep cannot tell whether {other} has newer data than that", other=copy(*doubt))
+    return text
+
+
 def out_of_sync(node: str, state: str) -> str:
     return {
         "unlinked": tr("the replica {node} has no link to its primary", node=node),

@@ -25,6 +25,7 @@ from redkeep.model.health import Advice, as_text
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.cluster import cluster_views
+from redkeep.planning.copies import best_copy, why_chosen
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.growth.forms import cluster_members, serves_keys, silent_only_primary
@@ -88,15 +89,14 @@ def _role_steps(desired: Desired, observed: Observed, old: Sequence[DesiredNode]
         )
     if not primaries:
 
-        def rank(node: DesiredNode) -> tuple[int, ...]:
-            view = views[node.name]
-            is_origin = bool(view.cluster and view.cluster.my_id == node_id(desired, node, "origin"))
-            return view.role == "replica", view.keys > 0, view.offset, is_origin, node in plain
+        def usual_order(node: DesiredNode) -> tuple[bool, bool]:
+            cluster = views[node.name].cluster
+            return not (cluster and cluster.my_id == node_id(desired, node, "origin")), node not in plain
 
-        best = max(old, key=rank)
-        yield best.step(
-            "convert", "resume-writes", tr("no server accepts writes, and this replica has the newest data")
-        )
+        replicas = [node for node in old if views[node.name].role == "replica"]
+        best = best_copy(observed, sorted(replicas or old, key=usual_order))
+        assert best is not None
+        yield best.step("convert", "resume-writes", why_chosen(desired, observed, best))
         return
     primary, joins = primaries[0], tr("it restarts in Cluster mode, as a replica")
     if len(old) == 1:

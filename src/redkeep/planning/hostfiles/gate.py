@@ -114,14 +114,13 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False, window
             Capability.PAUSE_WRITES
         ):  # these versions also have FAILOVER
             commands += " +failover"
-    if not sentinel and mode != "standalone":
-        commands += " +client|list +client|kill"  # see ``close_readers`` in switchover/main.sh
     if not sentinel:
-        commands += (
-            " +script|load +script|exists"  # see ``vouch`` in keep/history.sh; this user cannot run scripts
-        )
+        # See ``vouch`` in keep/history.sh, and gate/position.sh. This user cannot run scripts.
+        commands += " +script|load +script|exists +client|list +client|setname"
+    if not sentinel and mode != "standalone":
+        commands += " +client|kill"  # see ``close_readers`` in switchover/main.sh
     if window:  # see watch/window/board.py, and ``observe_roles``
-        commands += " +client|setname" + " +client|list" * (sentinel or mode == "standalone")
+        commands += " +client|setname +client|list" * sentinel
         commands += " +cluster|info" * (mode == "cluster")
         commands += " +info +sentinel|masters +sentinel|slaves +sentinel|sentinels" * sentinel
     channels = "resetchannels " if engine.supports(Capability.PUBSUB_ACL) else ""

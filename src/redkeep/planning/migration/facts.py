@@ -8,6 +8,7 @@ from dataclasses import field
 from typing import Literal
 
 from redkeep.messages import tr
+from redkeep.model.copies import best_of, is_better, read_copy
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.makersmodules import unmatched
 from redkeep.model.modules import LoadedModule
@@ -275,7 +276,8 @@ def _why_no_way_back(migration: Migration, old: Mapping[str, str], new: NodeView
 
 def newest_server(old: Mapping[str, str], others: Mapping[str, NodeView]) -> str | None:
     """After the new server has crashed in a swap: the other server with writes that the old server lacks, if any."""
-    best = max(others, key=lambda name: (others[name].role == "primary", others[name].offset), default=None)
-    if best is None or others[best].offset <= int(old["master_repl_offset"]):
+    primaries = {name: view for name, view in others.items() if view.role == "primary"}
+    best = best_of((name, view.copy) for name, view in (primaries or others).items())
+    if best is None or not is_better(others[best].copy, read_copy(old, None, int(old["master_repl_offset"]))):
         return None
     return best if old["role"] != "master" or others[best].role == "primary" else None

@@ -16,23 +16,20 @@ from redkeep.run.waiting import wait_or_fail
 _SPREAD_SECONDS = 30
 
 
-async def lift_bar(context: Context, node: DesiredNode) -> None:
-    """The same steps as ``lift_bar`` in hostscripts/bar/common.sh."""
+async def admit_alone(context: Context, node: DesiredNode, *, is_named: bool) -> None:
+    """The last primary, which the Sentinels name, takes its role back. Any other server becomes the only electable one."""
     client = await context.fleet.client(node)
+    if is_named:  # no election can succeed meanwhile, because all replicas are barred
+        await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
+    # The same steps as ``lift_bar`` in hostscripts/bar/common.sh.
     await client.call("CONFIG", "SET", "replica-priority", node.settings.get("replica-priority", "100"))
     await client.call("CONFIG", "SET", "cluster-replica-no-failover", "no")
     await client.call("CONFIG", "REWRITE")
 
 
 async def end_wait(context: Context, step: Step) -> None:
-    """The last primary takes its role back. Any other server becomes the only one that the Sentinels can elect."""
     node, timing = context.desired.node(step.node), context.spec.timing
-    if (
-        step.args["primary"] == node.name
-    ):  # no election can succeed meanwhile, because all replicas are barred
-        client = await context.fleet.client(node)
-        await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
-    await lift_bar(context, node)
+    await admit_alone(context, node, is_named=step.args["primary"] == node.name)
     await wait_or_fail(
         tr("{node} to become the primary", node=node.name),
         partial(_has_primary, context),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,7 +12,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
-from redkeep.planning.awaiting import needlessly_barred
+from redkeep.planning.awaiting import current_wait, is_needlessly_barred
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.provision import is_displaced
@@ -22,7 +21,7 @@ from redkeep.run.context import Context, in_failover
 from redkeep.run.keeping import old_files_kept
 from redkeep.run.replicas import wait_for_node
 from redkeep.run.steps.cluster import cluster_id
-from redkeep.run.steps.endwait import lift_bar
+from redkeep.run.steps.endwait import admit_alone
 from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.run.steps.sentinels import point_sentinels_to
 from redkeep.run.waiting import wait_for
@@ -90,8 +89,10 @@ async def promote(context: Context, step: Step) -> None:
     if context.desired.sentinels and (not is_lost or any(entry.replicas for entry in entries)):
         context.note(tr("waiting for the Sentinels to promote a replica"))
         limit = (context.spec.timing.detection_ms + ELECTION_MS) / 1000
-        if restarted := needlessly_barred(context.desired, context.observed):
-            await asyncio.gather(*(lift_bar(context, each) for each in restarted))
+        if is_needlessly_barred(context.desired, context.observed, node):
+            is_named = all(context.desired.at(entry.address) == node for entry in entries)
+            if not is_named or current_wait(context.desired, context.observed):
+                await admit_alone(context, node, is_named=is_named)
             limit += 2 * context.spec.timing.failover_timeout_ms / 1000  # until their next attempt
         if await wait_for(
             tr("the Sentinels to finish a failover"), has_primary, stalled_after=limit, poll=0.2

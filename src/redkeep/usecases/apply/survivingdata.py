@@ -11,10 +11,10 @@ from redkeep.messages import joined, tr
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
+from redkeep.planning.copies import best_replica, data_age, doubt
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.readdress import is_set_up
-from redkeep.planning.recovery import best_replica, data_age
 from redkeep.planning.refill import Refill, refills
 from redkeep.planning.switchover import is_primary
 from redkeep.run.context import Context
@@ -130,11 +130,12 @@ def _copy(state: State, member: DesiredNode, promoted: str | None) -> str:
             keys=observed.views[primary.name].keys,
         )
     if best := desired.node(promoted) if promoted else best_replica(desired, observed, member):
-        return tr(
+        text = tr(
             "the copy on {node} survives, with {keys} keys",
             node=best.name,
             keys=observed.views[best.name].keys,
         ) + data_age(observed, best)
+        return joined(". ", filter(None, [text, doubt(desired, observed, best)]))
     if stopped := [node.name for node in shard if is_set_up(desired, observed, node)]:
         return tr("the files of {nodes} survive", nodes=listed(stopped))
     return tr("it is new")
