@@ -104,6 +104,50 @@ def test_a_failover_just_after_a_restore_is_reported(fresh_lab, tmp_path):
         assert f"took over from {primary}" in alert
 
 
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+def test_a_failover_just_before_a_command_is_reported(fresh_lab, tmp_path, mode):
+    lab = fresh_lab(HOSTS)
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: {mode}\n{COMMON_SETTINGS}{ALERTS}")
+        site.run("apply", "--yes", env=shop.urls).ok()
+        site.run("cli", "set", "a", "1").ok()
+        shop.look()
+        shop.on_all("systemctl stop redkeep-shop-keep.timer")  # no look between the failover and the command
+        primary = site.primaries()[0]["name"]
+        host, _, port = primary.partition(":")
+        lab.exec(host, f"systemctl kill -s STOP {unit(int(port))}")
+        until(
+            lambda: primary not in [node["name"] for node in site.primaries()] and site.primaries(),
+            seconds=60,
+        )
+        lab.exec(host, f"systemctl kill -s CONT {unit(int(port))}")
+        site.run("apply", "--yes").ok()
+        site.run("restart", "--yes").ok()
+        said = "\n".join(shop.look())
+        assert (said.count("took over from"), f"took over from {primary}" in said) == (1, True), said
+
+
+def test_a_host_that_can_send_again_says_so(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS[:2])
+    with alerted(lab, tmp_path) as shop:
+        site = shop.site
+        site.write(f"mode: standalone\nreplicas: 1\nengine: {{flavor: redis, source: package}}\n{ALERTS}")
+        site.run("apply", "--yes", env=shop.urls).ok()
+        shop.look()
+        shop.block("a12")
+        lab.exec(
+            "a12", f"install -d -o redkeep {BASE}/6379/data/kept/20260301-021500"
+        )  # only a12 sees this notice
+        until(lambda: "a12 cannot send" in "\n".join(shop.look()), seconds=200)
+        shop.look()
+        assert "Alerts: a12 cannot send" in site.run("status").text
+        shop.unblock("a12")
+        assert [text.splitlines()[0] for text in shop.look()] == ["shop: the host a12 can send alerts again"]
+        assert "Alerts: from the hosts" in site.run("status").text
+        assert shop.look() == []
+
+
 @pytest.mark.hosts("destroy")
 @pytest.mark.parametrize("end", ["destroy", "release"])
 def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):

@@ -88,7 +88,8 @@ class Outage:
             list(pool.map(self.lab.power_on, hosts))
 
     def text(self, *arguments):
-        return " ".join(self.site.run(*arguments).text.split())
+        result = self.site.run(*arguments)
+        return " ".join((result.stdout + result.stderr).split())
 
 
 def older_and_newer(outage):

@@ -34,8 +34,15 @@ for file in "$FOLDER"/backup/running-*; do
         done
     fi
 done 2>/dev/null
+if [ -x "$FOLDER/bin/alerts" ]; then
+    # The roles are read before the command can change one. A failover that has happened by now is news.
+    replicas=$(grep -D skip -lsE '^ *(replicaof|slaveof) |myself,slave' "$FOLDER"/[0-9]*/data/node{,s}.conf)
+    "$FOLDER/bin/alerts" --begins "$replicas" </dev/null >/dev/null 2>&1 9>&- &
+fi
 echo locked
 while IFS= read -r -t 30 _; do :; done
 touch "$LOCK"
+# "alerts --planned" inherits this lock, and the next "alerts --begins" waits for it.
+if [ -d "$FOLDER/alerts" ] && exec 7<"$FOLDER/alerts"; then flock -s -w 1 7; fi
 exec 9>&-
 if [ -x "$FOLDER/bin/alerts" ]; then "$FOLDER/bin/alerts" --planned </dev/null >/dev/null 2>&1 & fi

@@ -89,9 +89,57 @@ def test_a_failover_just_after_a_switchover_is_told_from_it(bash):
     bash(
         "echo '(switchover)' >operator.lock; touch -d '-1 minute' work/seen; echo primary 0 b:6379 >work/planned"
     )
-    ask = 'NEWS=$(differences "$SEEN" "$LOOK"); failovers "$(expected_primaries)" "$LOOK"'
+    ask = 'NEWS=$(differences "$SEEN" "$LOOK"); unplanned_failovers'
     assert bash(ask, SEEN="primary 0 a:6379", LOOK="primary 0 b:6379") == ""
     assert bash(ask, SEEN="primary 0 a:6379", LOOK="primary 0 a:6379") == "failover a:6379 b:6379"
+
+
+NODES = "a:6379=0=x=|x| a:26379=-=x=|x| b:6379=0=y=|y|"
+
+
+@pytest.mark.parametrize(
+    ("replicas", "news"),
+    [("", "failover a:6379 b:6379"), ("/base/6379/data/node.conf", "")],
+    ids=["before", "by it"],
+)
+def test_a_failover_just_before_a_command_is_news_after_it(bash, replicas, news):
+    bash("mkdir folder folder/alerts; echo '(apply)' >folder/operator.lock; touch -d '-1 minute' work/seen")
+    world = {"SEEN": "primary 0 b:6379", "LOOK": "primary 0 a:6379", "NODES": NODES, "BASE": "folder"}
+    bash(f'look_at_servers() {{ echo "$LOOK"; }}; note_begin "{replicas}"; note_planned', **world)
+    assert bash('NEWS=$(differences "$SEEN" "$LOOK"); unplanned_failovers', **world) == news
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+@pytest.mark.parametrize(
+    ("mode", "turn", "former", "look", "is_news"),
+    [
+        ("sentinel", "b", "b:6379", "primary 0 c:6379", False),
+        ("sentinel", "b", "c:6379", "primary 0 a:6379", True),
+        ("sentinel", "b", "c:6379", "primary 0 b:6379", True),
+        ("sentinel", "a", "c:6379", "primary 0 b:6379", False),
+        ("cluster", "b", "c:6379", "primary 0 b:6379", False),
+        ("cluster", "b", "c:6379", "primary 0 b:6379\nnode-down c:6379 silent", True),
+    ],
+)
+def test_a_turn_explains_only_the_roles_of_its_own_host(bash, mode, turn, former, look, is_news, has_ended):
+    line = f"a job on {turn} since 2026-01-01 00:00:00 UTC (update window, 9 min)"
+    code = f"touch -d '-1 minute' work/seen; exec 9>operator.lock; echo '{line}' >&9; "
+    code += 'exec 9>&-; look_at_servers() { echo "$LOOK"; }; note_planned; ' * has_ended
+    code += 'NEWS=$(differences "$SEEN" "$LOOK"); unplanned_failovers'
+    assert bool(bash(code, MODE=mode, SEEN=f"primary 0 {former}", LOOK=look)) == is_news
+
+
+def test_a_wait_names_the_hosts_to_start(bash):
+    def line(states, end=NOW + 200, doubt=""):
+        code = f"echo 0 {end} y,1 77 {doubt} >6379/data/gate.until; SHARDS=(0 - 0 0); STATES=({states}); "
+        code += (
+            "NAMES=(a:6379 a:26379 b:6379 c:6379); ALIASES=('|x,1|' '|x,2|' '|y,1|' '|z,1|'); look_at_waits"
+        )
+        return bash(code).strip()
+
+    assert line("up up up silent") == f"waiting 0 c {NOW + 200} b:6379 77"
+    assert line("up up up stopped", doubt="x,1 0") == f"waiting 0 c:6379 {NOW + 200} b:6379 77 a:6379 0"
+    assert line("up up up up") == line("stopped up up silent") == line("up up up silent", end=NOW) == ""
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 # Looks for trouble in the whole deployment, and starts watch/hosts/deliver.py if it has changed (docs/alerts.md).
 #
 # alerts                 one look; the minute timer runs it
+# alerts --begins FILES  runs when a command has got the lock: notes a failover that has happened just before
 # alerts --planned       runs when a command releases the lock: notes the primaries that the command has left
 # alerts --heartbeat     requests the URL of the curl configuration on standard input, and prints the reply
 #
@@ -15,6 +16,7 @@
 #   seen      the look that was last passed on; alerts/looked is its copy for the next boot
 #   times     the end of the last run, and the time of the first look after a pause
 #   planned   the primaries after the last command
+#   failovers those that a command's end would otherwise hide, until they are passed on
 #   held      since when which news waits for the end of a planned change
 #   done      exists unless deliver.py has work left
 # SC2153: the settings file assigns these variables.
@@ -98,7 +100,7 @@ confirm() {
 
 deliver() {
     local failovers
-    failovers=$(failovers "$(expected_primaries)" "$LOOK")
+    failovers=$(unplanned_failovers)
     if [ -n "$failovers" ] || has_trouble "$NEWS" || [[ ! -e $WORK/done || $LOOK == *note-offers* ]]; then
         rm -f "$WORK/done"
         "$BASE/alerts/python" redkeep.watch.hosts.deliver "$BASE" "$PAUSE" <<<"$LOOK"$'\n'"$failovers" 8>&-
@@ -107,10 +109,13 @@ deliver() {
             3) ;; # it has stored what it could not send
             *) : >"$BASE/alerts/failing"; return 1 ;;
         esac
+        if [ -n "$failovers" ]; then rm -f "$WORK/failovers"; fi
     fi
     SEEN=$LOOK
     printf %s "$SEEN" >"$WORK/seen"
 }
+
+read_seen() { if [ -e "$WORK/seen" ]; then IFS= read -r -d '' SEEN <"$WORK/seen"; fi; }
 
 main() {
     if [ -s "$BASE/alerts/heartbeat" ]; then
@@ -123,16 +128,16 @@ main() {
         LOOKED=$(stat -c %Y "$BASE/alerts/looked")
         cp -p "$BASE/alerts/looked" "$WORK/seen"
     fi
-    if [ -e "$WORK/seen" ]; then IFS= read -r -d '' SEEN <"$WORK/seen"; fi
+    read_seen
     look
     # Another host can see this one's replica in sync a moment later. Its message must not miss our record.
     if [[ $LOOK == *"note-since out-of-sync,$HOST:"* && $LOOK != *$'\n'"out-of-sync $HOST:"* ]]; then
         sleep $RETURN_SECONDS
         look
     fi
-    if ! has_trouble "$NEWS" && [ -z "$(failovers "$(expected_primaries)" "$LOOK")" ]; then
+    if ! has_trouble "$NEWS" && [ -z "$(unplanned_failovers)" ]; then
         deliver
-    elif ! is_held && { has_only_records "$NEWS" || confirm; } && ! is_held; then
+    elif ! is_held && { has_only_records "$NEWS" || confirm || [ -s "$WORK/failovers" ]; } && ! is_held; then
         deliver
     fi
     if [ -z "$NEWS" ] && [ -e "$WORK/held" ]; then rm "$WORK/held"; fi
@@ -169,10 +174,10 @@ if [ ! -d "$WORK" ]; then
 fi
 export TMPDIR=$WORK
 SEEN=
-if [ "${1-}" = --planned ]; then
-    note_planned
-    exit
-fi
+case ${1-} in
+    --begins) read_seen; note_begin "$2"; exit ;;
+    --planned) read_seen; note_planned; exit ;;
+esac
 exec 8>>"$WORK/lock"
 flock -n 8 || exit 0
 main

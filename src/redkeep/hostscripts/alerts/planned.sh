@@ -49,23 +49,60 @@ forget_durations() {
     fi
 }
 
-# note_planned: a failover in the rest of this minute is then told from those of the command.
-note_planned() {
-    if lock_explains; then
-        look_at_servers >"$WORK/planned.$$"
-        mv -f "$WORK/planned.$$" "$WORK/planned"
-    fi
+# known_primaries: prints the last look, or the primaries that a command has left since.
+known_primaries() { if [ "$WORK/planned" -nt "$WORK/seen" ]; then cat "$WORK/planned"; else echo "$SEEN"; fi; }
+
+# note_begin REPLICAS: a command has got the lock. REPLICAS are the files that made a server of this host a replica at
+# that moment. Any other server was promoted before the command, and only this host can tell.
+note_begin() {
+    local word known own='' node former
+    if ! lock_explains || is_migrating || ! flock -w 60 "$BASE/alerts" true; then return; fi
+    known=$(known_primaries)
+    set -f
+    for word in $NODES; do
+        node=${word%%=*}
+        if [[ $node == "$HOST":* && $word != "$node=-="* && $1 != *"/${node##*:}/data/"* && $known$'\n' != *" $node"$'\n'* ]]; then
+            own+=" $node "
+        fi
+    done
+    if [ -z "$own" ]; then return; fi # the usual case
+    while read -r _ node former; do
+        if [[ $own == *" $node "* ]]; then echo "failover $node $former" >>"$WORK/failovers"; fi
+    done < <(failovers "$known" "$(look_at_servers)")
 }
 
-# expected_primaries: prints a look with the primaries that are no news; nothing if all changes of roles are planned.
-expected_primaries() {
-    if [[ $NEWS != *primary,* && ! $WORK/planned -nt $WORK/seen ]] || is_changing; then
+# failovers_in_turn LOOK: prints those that a turn in the update window does not explain. A turn moves the primaries of
+# its own host away, and in a Cluster takes them back. That host leaves this to the others, because it may have rebooted.
+failovers_in_turn() {
+    local holder='' node former
+    if [ -e "$BASE/operator.lock" ]; then read -r holder <"$BASE/operator.lock"; fi
+    if [[ ! $holder =~ ^a\ job\ on\ ([^ ]+)\ .*\(update\ window ]] || [ "${BASH_REMATCH[1]}" = "$HOST" ]; then return; fi
+    holder=${BASH_REMATCH[1]}
+    while read -r _ node former; do
+        if [ "${former%:*}" = "$holder" ]; then continue; fi
+        if [ "$MODE,${node%:*}" = "cluster,$holder" ] && ! read_line node-down "$former" "$1"; then continue; fi
+        echo "failover $node $former"
+    done < <(failovers "$(known_primaries)" "$1")
+}
+
+# note_planned: a failover in the rest of this minute is then told from those of the command.
+note_planned() {
+    local look found
+    if ! lock_explains; then return; fi
+    look=$(look_at_servers) found=$(failovers_in_turn "$look")
+    if [ -n "$found" ]; then echo "$found" >>"$WORK/failovers"; fi
+    echo "$look" >"$WORK/planned.$$"
+    mv -f "$WORK/planned.$$" "$WORK/planned"
+}
+
+# unplanned_failovers: prints the changes of roles up to LOOK that are news.
+unplanned_failovers() {
+    if [ -s "$WORK/failovers" ]; then cat "$WORK/failovers"; fi
+    if [[ $NEWS != *primary,* && ! $WORK/planned -nt $WORK/seen ]]; then
         return
-    elif [[ $BASE/operator.lock -nt $WORK/seen && $BASE/operator.lock -nt $WORK/planned ]] && lock_explains; then
-        return
-    elif [ "$WORK/planned" -nt "$WORK/seen" ]; then
-        cat "$WORK/planned"
+    elif is_changing || { [[ $BASE/operator.lock -nt $WORK/seen && $BASE/operator.lock -nt $WORK/planned ]] && lock_explains; }; then
+        failovers_in_turn "$LOOK"
     else
-        echo "$SEEN"
+        failovers "$(known_primaries)" "$LOOK"
     fi
 }

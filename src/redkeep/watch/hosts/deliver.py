@@ -24,7 +24,8 @@ from redkeep.watch.hosts.recipients import Recipients
 from redkeep.watch.hosts.relay import Relay
 from redkeep.watch.hosts.settings import Settings
 from redkeep.watch.hosts.wording import wording
-from redkeep.watch.outbox import Message, Outbox
+from redkeep.watch.outbox import Message, Outbox, Wording
+from redkeep.watch.replies import Failure
 from redkeep.watch.texts import Texts
 
 _NEWS_LEFT = 3
@@ -76,17 +77,13 @@ class _Delivery:
         if not (news := await self._unsent(recipient)):
             return
         words = wording(self.texts, self.settings, news, self.look)
-        outbox = Outbox(recipient, url, self.texts, lambda *_: None)
-        outbox.add(Message("incident", time.time(), lambda: words, lambda *_: None))
-        sending = asyncio.create_task(outbox.deliver_waiting())
+        sending = asyncio.create_task(self._send(recipient, url, words))
         while not (await asyncio.wait([sending], timeout=TICK_S - 1))[0]:
             if self.ledger.attempts < _ATTEMPTS_WITH_TURNS:
                 await self.marks.renew_turn(recipient)
         failure = sending.result()
         if not failure or not all(each.host for each in news):
             self.failed[recipient] = bool(failure)
-        result = f"not sent to {recipient} ({failure.reason})" if failure else f"sent to {recipient}"
-        sys.stderr.write(f"{result}: {words.title}\n")
         if not failure:
             await self._settle(recipient, news)
             return
@@ -100,6 +97,20 @@ class _Delivery:
                 recipient, [self.cannot_send, *(each for each in left if each.alert.is_local)]
             )
             await self._wait_for_others(recipient)
+
+    async def try_again(self, recipient: str, url: str) -> None:
+        """Only a message proves that this host can send, and the next news may be months away."""
+        title = self.texts.tr("the host {host} can send alerts again", host=self.settings.host)
+        words = Wording(self.texts.titled(self.settings.name, title), self.texts.sentence(title), "success")
+        self.failed[recipient] = bool(await self._send(recipient, url, words))
+
+    async def _send(self, recipient: str, url: str, words: Wording) -> Failure | None:
+        outbox = Outbox(recipient, url, self.texts, lambda *_: None)
+        outbox.add(Message("incident", time.time(), lambda: words, lambda *_: None))
+        failure = await outbox.deliver_waiting()
+        result = f"not sent to {recipient} ({failure.reason})" if failure else f"sent to {recipient}"
+        sys.stderr.write(f"{result}: {words.title}\n")
+        return failure
 
     @property
     def cannot_send(self) -> Trouble:
@@ -226,14 +237,23 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
     has_failed = any(delivery.failed.values())
     # If another host has sent the news and has blamed no host, the service was down for all.
     was_no_fault = (had_failed or has_failed) and not (stored.unproved or is_blamed)
-    has_got_through = is_done and ((delivery.failed and not has_failed) or was_no_fault)
     ledger.attempts = 0 if is_done else ledger.attempts + has_failed
+    was_clear = not ledger.unreached
+    # A host whose first test has failed is tested again by apply.
+    may_try = not (was_no_fault or stored.unproved) and delivery.failing.exists()
+    if is_done and may_try:
+        untried = [name for name in ledger.unreached if name in urls and name not in delivery.failed]
+        await asyncio.gather(*(delivery.try_again(name, urls[name]) for name in untried))
+    ledger.unreached = [name for name in urls if delivery.failed.get(name, name in ledger.unreached)]
+    is_proved = not ledger.unreached and (bool(delivery.failed) or not was_clear)
+    if (is_done and (is_proved or was_no_fault)) or not delivery.failing.exists():
+        ledger.unreached = []
+        with suppress(OSError):  # a read-only disk
+            delivery.failing.unlink(missing_ok=True)
     _save(ledger, settings.work)
     with suppress(OSError):  # a full disk
-        if has_got_through:
-            delivery.failing.unlink(missing_ok=True)
         _save(ledger, folder)
-    return is_done and not any(map(_is_said_for_all, ledger.troubles))
+    return is_done and not (ledger.unreached and may_try) and not any(map(_is_said_for_all, ledger.troubles))
 
 
 def _load(folders: Sequence[Path]) -> Ledger:

@@ -80,6 +80,8 @@ class Ledger:
     attempts: int = 0
     #: the news of other hosts that this one has taken over, until it is sent
     relayed: list[Trouble] = field(default_factory=list)
+    #: the recipients that this host has failed to reach, and has not reached since
+    unreached: list[str] = field(default_factory=list)
 
     @classmethod
     def read(cls, text: bytes, where: str) -> Ledger:
@@ -88,7 +90,9 @@ class Ledger:
                 [Trouble(**each) for each in entries if each["kind"] in ALERTS]
                 for entries in (document["troubles"], document.get("relayed", ()))
             )
-            return cls(own, document["isolated"], document["attempts"], relayed)
+            return cls(
+                own, document["isolated"], document["attempts"], relayed, document.get("unreached", [])
+            )
 
         return LEDGER.read(text, where, parse)
 
