@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from redkeep.cli.problems import problem_forms
 from redkeep.model.advice import Run
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.health import (
@@ -100,3 +101,14 @@ def test_a_change_by_hand_is_undone_before_a_failed_backup_is_repeated():
     failed = last_backup_condition(BackupTimes(1, problem="h1: appendonly is off on h1:6379"))
     drift = problems()["differs"]
     assert [c.command for c in by_cause([failed, drift])] == [Run("apply"), Run("backup now")]
+
+
+def test_plain_apply_is_not_listed_before_the_one_that_gives_up_a_host():
+    """As after a killed ``apply --lost``. Advice without a cost is listed first."""
+    lost = Advice("To go on", Run("apply", "--lost", "a"), "writes are lost")
+    removed = Condition("nodes", "removed", "no", "host-removed", "a is gone", (lost,), stops=frozenset("a"))
+    found = [removed, problems()["votes"], problems()["stopped"]]
+    health = verdict(found, Postponing({}, None, repairs=False, lost=("a",)))
+    text = "\n".join(forms[0] for forms, _ in problem_forms(health.problems))
+    assert re.findall("redkeep apply.*", text) == ["redkeep apply --lost a"]
+    assert "Apply (with --lost a)" in text

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from redkeep.model.troubles import ALERTS
-from redkeep.watch.hosts.ledger import Ledger, parse_look
+from redkeep.watch.hosts.ledger import Ledger, others_have_looked, parse_look
 from redkeep.watch.hosts.presence import left_to_watch, note_script
 from redkeep.watch.hosts.settings import Node, Settings
 from redkeep.watch.hosts.wording import wording
@@ -129,6 +129,21 @@ def test_a_host_that_was_off_tells_only_what_the_others_cannot_see():
     assert text.startswith("shop: the disk of c")
     assert "Answering" not in text
     assert host.look("disk-full c 1 100") == ""
+
+
+@pytest.mark.parametrize(
+    ("pause", "uptime", "is_told"),
+    [(0, 9000, False), (200, 9000, True), (3600, 420, True), (3600, 60, False), (200, 190, False)],
+    ids=[
+        "no pause",
+        "they ran on",
+        "they rebooted meanwhile",
+        "all come back together",
+        "a short outage of all",
+    ],
+)
+def test_a_returning_host_repeats_nothing_that_the_others_have_told(pause, uptime, is_told):
+    assert others_have_looked(pause, uptime) == is_told
 
 
 def test_the_watch_gets_only_what_it_reports_to_that_recipient(tmp_path):

@@ -168,7 +168,8 @@ async def assess(
         and len(parts := await sides_of(fleet, state, conditions)) > 1
     ):
         conditions = with_cut(state.desired, state.observed, conditions, parts)
-    door = ask_door(*edited, facts, repairs=repairs)
+    lost = {node.partition(":")[0] for c in of_machines if c.kind == "host-removed" for node in c.stops}
+    door = replace(ask_door(*edited, facts, repairs=repairs), lost=tuple(sorted(lost)))
     health = verdict(
         conditions,
         door,

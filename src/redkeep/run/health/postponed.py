@@ -11,7 +11,7 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import Message, joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.messages.text import Suggestion, commands_of, map_commands
-from redkeep.model.advice import Run
+from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition
 from redkeep.model.values import Value
@@ -38,6 +38,8 @@ class Postponing(Value):
     applies_without: bool = True
     #: whether a host has its turn in the update window, whose steps look like damage
     is_turn: bool = False
+    #: the hosts that were taken out of the file and do not answer, if the next step is ``apply --lost``
+    lost: tuple[str, ...] = ()
 
     def text(self, text: str) -> str:
         """A refused command becomes its name, with what it waits for."""
@@ -84,6 +86,10 @@ class Postponing(Value):
                 "reshard": tr("{name} (once the reshard has ended)"),
             }.get(half.work, tr("{name} (once the migration has ended)"))
             return later.format(name=run.command)
+        if self.lost and run == Run("apply") and not run.is_conditional:
+            return tr(
+                "{name} (with {options})", name=run.command, options=" ".join(for_each("--lost", self.lost))
+            )
         needs = {"any": False, "all": True, "majority": not self.has_majority}[GUARDS[row].hosts]
         needs = needs or (row == "apply" and not self.applies_without)
         # A conditional command is for the time after an edit of the file, which can remove those hosts.

@@ -17,7 +17,14 @@ from pathlib import Path
 from redkeep.errors import RedkeepError
 from redkeep.model.troubles.table import CANNOT_SEND, NODE_DOWN
 from redkeep.watch import notify
-from redkeep.watch.hosts.ledger import RETURNING, Ledger, Trouble, parse_look, silent_hosts
+from redkeep.watch.hosts.ledger import (
+    RETURNING,
+    Ledger,
+    Trouble,
+    others_have_looked,
+    parse_look,
+    silent_hosts,
+)
 from redkeep.watch.hosts.marks import TICK_S, Marks
 from redkeep.watch.hosts.presence import left_to_watch
 from redkeep.watch.hosts.recipients import Recipients
@@ -224,7 +231,7 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
             urls,
             time.time(),
             isolated=2 * len(silent_hosts(settings, look)) >= len(settings.hosts),
-            was_away=0 < pause_s < marks.longest_uptime(without=settings.host),
+            was_away=others_have_looked(pause_s, marks.longest_uptime(without=settings.host)),
         )
         with closing(Relay(settings, marks)) as relay:
             delivery = _Delivery(

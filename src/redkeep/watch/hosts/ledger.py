@@ -21,6 +21,9 @@ _MAX_WAIT_S = 86400
 #: The state of a node that was down, and has not synced yet.
 RETURNING = "returning"
 
+#: Seconds in which a host that has booted looks twice, and sends its news.
+_FIRST_LOOKS_S = 240
+
 LEDGER = Format(tr("the record of sent alerts"), "")
 
 
@@ -61,6 +64,11 @@ def parse_look(text: str) -> list[Trouble]:
     lines = (line.split() for line in text.splitlines())
     found = {(w[0], w[1]): Trouble(w[0], w[1], w[2:]) for w in lines if len(w) > 1 and w[0] in ALERTS}
     return list(found.values())
+
+
+def others_have_looked(pause_s: int, longest_uptime: int) -> bool:
+    """Whether another host has reported what happened during this one's pause. Its record outlasts its own reboots."""
+    return 0 < min(pause_s, _FIRST_LOOKS_S) < longest_uptime
 
 
 def silent_hosts(settings: Settings, look: Sequence[Trouble]) -> list[str]:
@@ -124,7 +132,7 @@ class Ledger:
         isolated: bool = False,
         was_away: bool = False,
     ) -> None:
-        """``was_away``: this host was off or frozen, and another one has run all that time."""
+        """``was_away``: this host was off or frozen, and another one has looked meanwhile."""
         present = {each.key: each for each in look}
         lasting = [each for each in self.troubles if each.key in present and not each.ended]
         for each in self.troubles:
