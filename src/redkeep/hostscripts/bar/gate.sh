@@ -71,15 +71,9 @@ awaits_successor() {
 
 # follows_member INFO: false for a replica of another deployment's server, as in a migration.
 follows_member() {
-    local host port peer
+    local host port
     host=$(field master_host "$1") && port=$(field master_port "$1") || return
-    read_port "$port" ''
-    port=$VALUE
-    for peer in $PEERS 127.0.0.1,1; do
-        read_port "${peer##*,}" ''
-        if [ "${peer%,*},$VALUE" = "$host,$port" ]; then return 0; fi
-    done
-    return 1
+    [ "$host,$port" = 127.0.0.1,1 ] || is_peer "$host,$port"
 }
 
 # step_of_last_primary OWN_INFO WAITED: our server is barred, and the Sentinels name it. So it gave up its role in a

@@ -107,7 +107,7 @@ data_replaced() {
 }
 
 now_copy_of() {
-    if [[ -z ${PEERS-} || " $PEERS " == *" $K_PRIMARY "* ]]; then K_FOREIGN=''; fi
+    if [ -z "${PEERS-}" ] || is_peer "$K_PRIMARY"; then K_FOREIGN=''; fi
     if [[ ${K_MARKS%% *} =~ ,([1-9][0-9]{0,11})$ ]]; then K_CURRENT=${BASH_REMATCH[1]}; fi # it was the primary then
     K_ROLE=slave K_ID=$1 K_OFFSET='' K_REACHED='' K_OWN_IDS='' K_STALE='' K_REPLICAS='' K_CONFIRMED='' K_MARKS=''
 }

@@ -34,7 +34,7 @@ hear_primary() {
     local -a marks
     if ! field_is master_link_status up "$INFO"; then return; fi
     # The source of a migration must not get our password.
-    if [[ " $PEERS " != *" $K_PRIMARY "* ]]; then return; fi
+    if ! is_peer "$K_PRIMARY"; then return; fi
     info=$(query "$K_PRIMARY" INFO replication)
     if field_is role master "$info" && field_is master_replid "$K_ID" "$info" && read_number master_repl_offset "$info"; then
         read -r -a marks <<<"$K_ID,$VALUE,$K_AT $K_HEARD"

@@ -130,6 +130,18 @@ is_self() {
     return 1
 }
 
+# is_peer HOST,PORT: true for another server of the deployment, at its clear or its TLS port.
+is_peer() {
+    local peer port VALUE
+    read_port "${1##*,}" ''
+    port=$VALUE
+    for peer in ${PEERS-}; do
+        read_port "${peer##*,}" ''
+        if [ "${peer%,*},$VALUE" = "${1%,*},$port" ]; then return 0; fi
+    done
+    return 1
+}
+
 # replicates_from_self INFO: true if the server that sent this INFO is a replica of this node.
 replicates_from_self() {
     local host
