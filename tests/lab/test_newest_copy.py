@@ -113,8 +113,11 @@ def host_of(node):
 @pytest.mark.safety
 def test_a_replica_without_an_offset_beats_an_older_one(fresh_lab, tmp_path):
     outage = Outage(Site.at(fresh_lab(HOSTS), tmp_path), "sentinel", "rdb+aof", "redis", wait=60)
-    _, older, newer = older_and_newer(outage)
-    until(lambda: outage.site.status().get("next_argv", [])[1:3] == ["promote", newer])
+    primary, older, newer = older_and_newer(outage)
+    status = until(lambda: (status := outage.site.status())["waits"] and status)
+    assert status["next_argv"][1:3] == ["promote", newer]
+    (wait,) = status["waits"]
+    assert (wait["start"], wait["best"], wait["rival"]) == ([host_of(primary)], newer, "")
     assert f"{newer} has newer data than {older}" in outage.text("promote", older, "--yes")
     assert until(outage.primary, seconds=150) == newer
     until(lambda: outage.keys(older) == outage.acknowledged, seconds=90)

@@ -1,11 +1,15 @@
-"""With Sentinels, restarted servers wait for one that might return with newer data. See ``hostscripts/bar/``."""
+"""Restarted servers wait for one that might return with newer data. See ``hostscripts/bar/``."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from redkeep.messages import tr
+from redkeep.model.copies import compare
 from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
+from redkeep.planning.copies import best_replica, copy_of, replicas_with_data
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.quorum import epoch_of
 
@@ -16,6 +20,49 @@ class Wait(Value):
     #: whether it runs again. It then waits itself, for hosts on which a successor might have been promoted.
     has_returned: bool
     text: str
+
+
+class Deadline(Value):
+    """A wait whose time is running, in either mode. ``hostscripts/alerts/waits.sh`` prints the same values."""
+
+    #: from 1
+    shard: int
+    #: the hosts that are off, or else the servers that are stopped
+    start: tuple[str, ...]
+    #: Unix times of this computer; 0 is unknown
+    until: int
+    best: str
+    last_write: int
+    #: a replica that might have newer data than the best one
+    rival: str = ""
+    rival_last_write: int = 0
+
+
+def deadlines(desired: Desired, observed: Observed, now: float) -> Iterator[Deadline]:
+    def last_write(node: DesiredNode | None) -> int:
+        age = observed.views[node.name].copy.last_age if node else None
+        return 0 if age is None else int(now) - age
+
+    for shard, member in {node.shard: node for node in desired.all_servers}.items():
+        absent = [n for n in desired.all_servers if n.shard == shard and n.name not in observed.views]
+        seconds = _seconds_left(desired, observed, shard)
+        if not (absent and seconds and (best := best_replica(desired, observed, member))):
+            continue
+        own, others = copy_of(observed, best), replicas_with_data(desired, observed, shard)
+        rival = next(
+            (n for n in others if n != best and compare(own, copy_of(observed, n)) == "unknown"), None
+        )
+        off = {n.host: None for n in absent if n.host not in observed.facts}
+        start, until = tuple(off or (n.name for n in absent)), int(now) + seconds
+        yield Deadline(
+            shard + 1,
+            start,
+            until,
+            best.name,
+            last_write(best),
+            rival.name if rival else "",
+            last_write(rival),
+        )
 
 
 def current_wait(desired: Desired, observed: Observed) -> Wait | None:
@@ -50,9 +97,13 @@ def current_wait(desired: Desired, observed: Observed) -> Wait | None:
 
 def time_left(desired: Desired, observed: Observed, primary: DesiredNode) -> str:
     """Returns the words that follow "five minutes". Empty while the time is not running."""
-    views = (view for node, view in desired.answering_servers(observed) if node.shard == primary.shard)
-    seconds = min((view.copy.wait_left for view in views if view.copy.wait_left), default=0)
+    seconds = _seconds_left(desired, observed, primary.shard)
     return tr(" ({seconds} s left)", seconds=seconds) if seconds else ""
+
+
+def _seconds_left(desired: Desired, observed: Observed, shard: int) -> int:
+    views = (view for node, view in desired.answering_servers(observed) if node.shard == shard)
+    return min((view.copy.wait_left for view in views if view.copy.wait_left), default=0)
 
 
 def is_needlessly_barred(desired: Desired, observed: Observed, node: DesiredNode) -> bool:

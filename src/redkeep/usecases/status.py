@@ -23,6 +23,7 @@ from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unrea
 from redkeep.model.updates import Updates
 from redkeep.model.values import Value
 from redkeep.planning.alertstatus import AlertStatus
+from redkeep.planning.awaiting import Deadline, deadlines
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import unreachable_proxy_notes
@@ -134,6 +135,8 @@ class Status(Value):
     alerts: AlertStatus | None = None
     #: None without ``updates.window``
     window: WindowStatus | None = None
+    #: the shards whose restarted replicas wait for a server that might have newer data
+    waits: tuple[Deadline, ...] = ()
 
 
 async def status(
@@ -171,6 +174,7 @@ async def status(
         if not deployment.fleet.reachable_hosts:
             raise no_hosts_error(deployment)
         state, software = await state_and_software(deployment, thorough=False)
+        seen_at = time.time()
         check_duplicate_hosts(state)
         check_names(state)
         check_owner(state.desired, state.observed, state.identity)
@@ -244,6 +248,7 @@ async def status(
             assessment.running_backups,
             AlertStatus.of_hosts(desired, observed),
             WindowStatus.of(desired, observed, time.time()),
+            tuple(deadlines(desired, observed, seen_at)),
         )
 
 

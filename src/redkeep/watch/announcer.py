@@ -12,6 +12,7 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from redkeep.messages import joined, tr
+from redkeep.model.troubles import values
 from redkeep.watch import clock, notify
 from redkeep.watch.aftermath import aftermath, kept_message, time_in
 from redkeep.watch.checkups import HealthReport
@@ -75,6 +76,7 @@ class Announcer:
         self._unsaved = False
         #: the hosts have reported the kept copies from before this time
         self._reported_until = clock.now() - _HOSTS_REPORT_S if alerts.from_hosts else 0.0
+        self._hosts_send = alerts.from_hosts
         #: the incident whose alert was worded before ``redkeep status`` had answered
         self._without_step: Incident | None = None
 
@@ -165,6 +167,7 @@ class Announcer:
         if new := [copy for copy in recent if f"kept {copy['id']}" not in self._warned_at]:
             self._warned_at |= {f"kept {copy['id']}": now for copy in new}
             self._send_warning(_kept_topic(new), *kept_message(self.texts, new))
+        self._report_waits(health)
         bad = {t: answer for t, answer in _bad_topics(health).items() if t == "backups" or not explained}
         if health.proxy_writes == "no" and not any(probe.down for probe in self._probes.values()):
             bad["writes"] = "no"  # a missing replica does not explain that
@@ -181,6 +184,18 @@ class Announcer:
             if any(warned):
                 title, text = self.texts.answer(topic, "yes"), remaining(self.texts, health)
                 self._send_warning(f"health {topic}", title, text, "success")
+
+    def _report_waits(self, health: HealthReport) -> None:
+        """Hosts that send alerts report a wait themselves."""
+        if health.answers.get("writes") == "yes":
+            for topic in [topic for topic in self._warned_at if topic.startswith("wait ")]:
+                self.withdraw(topic)
+                self._warned_at.pop(topic, None)
+        for wait in () if self._hosts_send else health.waits:
+            rival = (wait["rival"], wait["rival_last_write"]) if wait["rival"] else ()
+            words = (",".join(wait["start"]), wait["until"], wait["best"], wait["last_write"], *rival)
+            fact = self.texts.translated(values.waiting("", *map(str, words)))
+            self.warn(f"wait {wait['shard']}", fact, next_step(self.texts, None).text)
 
     @property
     def confirming(self) -> bool:

@@ -57,6 +57,8 @@ class HealthReport(Value):
     next: str = ""
     #: whether applications can write through all proxies: yes, no or unknown; empty without an endpoint
     proxy_writes: str = ""
+    #: as ``Deadline`` in planning/awaiting.py describes them
+    waits: Sequence[Mapping[str, Any]] = ()
 
     @property
     def good(self) -> bool:
@@ -103,6 +105,7 @@ class HealthReport(Value):
             [node["name"] for node in status["nodes"] if node["role"] == "unreachable"],
             Suggestion.received(status.get("next") or "", status.get("next_argv")),
             proxy_writes if status.get("proxies") else "",
+            status.get("waits", ()),
         )
 
     @classmethod

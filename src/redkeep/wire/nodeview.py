@@ -82,10 +82,11 @@ async def _description(client: Client, view: NodeView) -> str:
     uptime = view.info.get("uptime_in_seconds", "")
     has_gate = any(line.startswith("user gate ") for line in view.acl)
     for _ in range(15 if has_gate and uptime in ("0", "1", "2") else int(has_gate)):
-        (listing,) = await client.pipeline([("CLIENT", "LIST", "TYPE", "normal")])
-        if isinstance(listing, ReplyError):
+        listing, info = await client.pipeline([("CLIENT", "LIST", "TYPE", "normal"), ("INFO", "replication")])
+        if isinstance(listing, ReplyError) or isinstance(info, ReplyError):
             break
-        if found := find_description(replies.text(listing)):
+        found = find_description(replies.text(listing))
+        if found or not was_never_linked(replies.info(info)):
             return found
         await asyncio.sleep(0.1)
     return ""

@@ -16,6 +16,7 @@ from redkeep.model.health import (
     Health,
 )
 from redkeep.model.kept import KeptCopy
+from redkeep.planning.awaiting import Deadline
 from redkeep.watch import announcer, clock, history, notify, outbox
 from redkeep.watch.announcer import Announcer
 from redkeep.watch.checkups import HealthReport, Problem
@@ -144,8 +145,6 @@ async def test_recovery_is_held_back_while_writes_fail_again(scene: Scene) -> No
         scene.recover(scene.fail())
         scene.probe._outage = Outage(0, clock.now(), "x:1")
         watch.warn("other", "another warning", "text")
-        while not scene.got["a://"]:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
         assert scene.titles() == ["another warning"]
         scene.probe._outage = None
         await scene.delivered()
@@ -310,3 +309,14 @@ async def test_alert_advises_status_until_that_gives_the_step(
     commands = [re.findall("redkeep .*", message) for message in scene.got["a://"]]
     assert commands == [["redkeep status"]] * (not known_at_once) + [["redkeep promote y:1"]]
     assert "the host cannot be reached" in scene.got["a://"][-1]
+
+
+async def test_a_wait_is_announced_once_with_its_host_and_its_end(scene):
+    wait = Deadline(1, ("a",), 1_772_331_540, "b:6379", 1_772_331_240).as_json()
+    async with scene.watching() as watch:
+        for _ in range(2):
+            watch.health = HealthReport("down", answers={"writes": "no"}, waits=[wait])
+            watch.report_health(explained=True)
+        watch.tick()
+    (message,) = scene.printed
+    assert re.match(r"shop: start a by \S+ \d\d:19:00 .*Otherwise b:6379 \(last write", message)
