@@ -43,6 +43,9 @@ class Outage:
         login = site.run("url", "--user", "admin", "--reveal", "--json").ok().json
         self._login = site.access()["common"] | {"username": login["user"], "password": login["password"]}
         self.write(100)
+        with self.lab.inside("cli"), closing(site.client()) as client:
+            for slot in 8000, 16000:  # a shard without any key is never promoted
+                client.set(hash_tag(slot), "other")
         servers = [node["name"] for node in site.status()["nodes"] if node["role"] != "sentinel"]
         until(lambda: sum(bool(self.keys(node)) for node in servers) == 3)
         self.shard = [node for node in servers if self.keys(node)]
@@ -182,15 +185,21 @@ def test_drawn_stops_and_returns(fresh_lab, tmp_path, number, mode, persistence)
     if host_of(first_primary) in returning and len(returning) < len(stopped) and draw.random() < 0.6:
         returning = [host for host in stopped if host != host_of(first_primary)]
     print(f"{engine}, real disks {has_real_disks}, primary {first_primary}, {ways}, back {returning}")
+    on_disks = {}
     for host in stopped:
         if draw.random() < 0.3:
             outage.ask(draw.choice(outage.shard), "BGSAVE")
-        outage.write(draw.choice([0, 3, 300]), patience=draw.choice([1, 15]))
-        time.sleep(draw.choice([0.1, 2.5]))
+        outage.write(draw.choice([0, 3, 3, 300, 300]), patience=draw.choice([1, 15, 15]))
+        time.sleep(pause := draw.choice([0.1, 2.5]))
+        (node,) = (node for node in outage.shard if host_of(node) == host)
+        # A replica can copy the new primary before the test has read it. So what is surely on its disk counts too.
+        is_durable = ways[host] == "clean" or ("aof" in persistence and (pause > 2 or not has_real_disks))
+        if is_durable and host in returning:
+            on_disks[node] = outage.keys(node)
         (lab.shut_down if ways[host] == "clean" else lab.power_cut)(host)
     outage.boot(returning)
 
-    copies, said, promoted = {}, "", False
+    copies, said, promoted = dict(on_disks), "", False
 
     def has_primary():
         nonlocal said, promoted
@@ -213,6 +222,6 @@ def test_drawn_stops_and_returns(fresh_lab, tmp_path, number, mode, persistence)
     missing = {node: len((keys & outage.acknowledged) - kept) for node, keys in copies.items()}
     print(
         f"RESULT {number} {mode} {persistence}: {primary} after {time.monotonic() - began:.0f} s, promote {promoted}, "
-        f"copies {[len(keys) for keys in copies.values()]}, has {len(kept)}, cannot tell {'cannot tell' in said}"
+        f"disks {[len(keys) for keys in on_disks.values()]}, has {len(kept)}, cannot tell {'cannot tell' in said}"
     )
     assert not any(missing.values()) or "cannot tell" in said, missing
