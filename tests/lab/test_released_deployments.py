@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sqlite3
 import time
@@ -19,7 +20,7 @@ from tests.live.writer import Writer
 from tests.modules import JSON, install
 from tests.pairing import paired
 from tests.releases.installed import Installed
-from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, WITH_MODULES, Released, start
+from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, WITH_MODULES, WITH_WINDOW, Released, start
 
 from .conftest import LabFactory
 from .site import NAME, Site, eventually
@@ -185,3 +186,23 @@ def test_todays_code_restores_a_second_that_the_last_release_stored(source, fres
         lab.exec("a11", f"{upload} && {upload}")
         run("restore", "--at", second, "--yes").ok()
         assert run("cli", "get", "key").ok().stdout == "before\n"
+
+
+def test_apply_moves_running_timers_to_utc_and_a_restore_asks_each_hosts_sentinel(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS, layers=["redis"], shared=SHARED)
+    for host in HOSTS:
+        lab.exec(host, "systemctl disable --now redis-server redis-sentinel", check=False)
+    site = Site.at(lab, tmp_path)
+    site.write(f"mode: sentinel\npersistence: rdb\n{COMMON}backup: {{to: {SHARED}, every: 7d}}\n")
+    Released.like(site.run, WITH_WINDOW)("apply", "--yes", timeout=600).ok()
+    site.run.timeout = 600
+    site.apply()
+    for host in HOSTS:
+        loaded = lab.exec(host, f"systemctl show -p TimersCalendar 'redkeep-{NAME}-*.timer'").stdout
+        assert re.findall(r"OnCalendar=.*? (\S+) ;", loaded) == ["UTC"] * 3, loaded
+    site.run("cli", "setrange", "ballast", "101000000", "x").ok()  # so much is loaded as a file
+    backup, (primary,) = site.run("backup", "now", "--json").ok().json["id"], site.primaries()
+    site.run("cli", "del", "ballast").ok()
+    assert site.run("restore", backup, "--yes", "--json").ok().json["loaded_files"]
+    assert [node["name"] for node in site.primaries()] == [primary["name"]]
+    assert site.run("cli", "strlen", "ballast").ok().stdout == "101000001\n"
