@@ -19,7 +19,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 HOSTS = ["a11", "a12", "a13"]
 
 
-@pytest.mark.parametrize(("mode", "language"), paired(["sentinel", "cluster"], ["en", "zh"]), ids=str)
+@pytest.mark.parametrize(
+    ("mode", "language"), [*paired(["sentinel", "cluster"], ["en", "zh"]), ("cluster", "en")], ids=str
+)
 def test_the_first_plan_fits_a_screen(three, tmp_path, mode, language):
     site = Site.at(three, tmp_path)
     site.write(

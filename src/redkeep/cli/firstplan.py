@@ -10,11 +10,11 @@ from redkeep.model.advice import Run
 from redkeep.model.containers import HOST_NAME
 from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import duration, human
+from redkeep.model.survival import Survival, named_losses
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from redkeep.planning.placing.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
 
 
@@ -189,8 +189,6 @@ def _engine(planned: PlanReport) -> str:
 
 def survival_line(losses: Sequence[Survival], *, is_cluster: bool) -> str:
     """Says after which losses writes go on, and names each host, zone and cloud after whose loss they can stop."""
-    from redkeep.planning.placing.survival import named_losses
-
     whole_kinds = {
         "host": tr("any host"),
         "zone": tr("any zone"),

@@ -23,7 +23,7 @@ from redkeep.model.transfer import copied_line
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
-    from redkeep.planning.placing.survival import Survival
+    from redkeep.model.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
 
 

@@ -11,16 +11,17 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import combinations
 from typing import Literal
 
 from redkeep.errors import RefusedError
-from redkeep.messages import joined, tr, trn
+from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import by_key, either
+from redkeep.model.survival import LOSS_TEXTS, LossKind, Survival, named_losses
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority, place
@@ -31,34 +32,8 @@ _MAX_HOSTS_TO_LIST_PAIRS = 12
 _SUBNET = re.compile(r"[\d.]+/16|[\da-f:]+/48")
 
 
-#: ``hosts`` is a pair of hosts, or any other group.
-LossKind = Literal["host", "zone", "network", "cloud", "hosts"]
 #: Where the primaries are: as observed or planned, or on the lost hosts or away from them in every shard that allows it.
 _Places = Literal["present", "worst", "best"]
-_LOSS_TEXTS: dict[LossKind, str] = {
-    "host": tr("host {name}"),
-    "zone": tr("zone {name}"),
-    "network": tr("network {name}"),
-    "cloud": tr("cloud {name}"),
-    "hosts": tr("hosts {name}"),
-}
-
-
-class Survival(Value):
-    #: what is lost, such as ``host a``
-    loss: str
-    kind: LossKind
-    #: such as ``a``, or ``a + b``; empty in a summary of many pairs
-    name: str
-    #: whether applications can write to every shard again without an operator's help, wherever the primaries are
-    writes: bool
-    #: the same, with the primaries where they are or are planned
-    writes_now: bool
-    #: whether every shard still has a running copy
-    data: bool
-    why: str
-    #: when writes stop, if that depends on where the primaries are
-    stops_if: str = ""
 
 
 def failure_outcomes(
@@ -94,16 +69,6 @@ def after_loss(
     """Returns the outcome of losing these hosts together, with the primaries where they are."""
     kind: LossKind = "hosts" if len(hosts) > 1 else "host"
     return _LossModel(spec, placement, roles).outcome(kind, " + ".join(hosts), hosts, "present")
-
-
-def named_losses(losses: Iterable[Survival]) -> list[str]:
-    """Names each loss, with one text for each condition: ``host a or b``, ``zone z if the primary is there``."""
-    texts = []
-    for stops_if, group in sorted(by_key((s.stops_if, s) for s in losses).items()):
-        names = by_key((s.kind, s.name) for s in group)
-        text = joined(", ", [_LOSS_TEXTS[kind].format(name=either(each)) for kind, each in names.items()])
-        texts.append(tr("{loss} if {condition}", loss=text, condition=stops_if) if stops_if else text)
-    return texts
 
 
 def _summarize(pairs: list[Survival]) -> list[Survival]:
@@ -170,7 +135,7 @@ class _LossModel:
         return tr("{count} of the {total} primaries are there", count=count, total=self.voter_count)
 
     def outcome(self, kind: LossKind, name: str, hosts: tuple[str, ...], places: _Places) -> Survival:
-        loss = _LOSS_TEXTS[kind].format(name=name)
+        loss = LOSS_TEXTS[kind].format(name=name)
         lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
         affected = {
             n.shard: self._shard_after_loss(self.shards[n.shard], hosts, places)

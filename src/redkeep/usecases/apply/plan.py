@@ -16,6 +16,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
+from redkeep.model.survival import Survival
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.accountrights import account_lines
@@ -38,7 +39,7 @@ from redkeep.planning.oldservers.sockets import open_socket_notes
 from redkeep.planning.placing.cloudcommands import cloud_commands
 from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, security_group_rules
 from redkeep.planning.placing.networks import with_network_zones
-from redkeep.planning.placing.survival import Survival, failure_outcomes, placement_risk
+from redkeep.planning.placing.survival import failure_outcomes, placement_risk
 from redkeep.planning.placing.unsafesettings import check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes
