@@ -18,12 +18,8 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
         return
     now = checkup.time.timestamp()
     if evidence := overdue_snapshot(checkup.backup, interval, now):
-        command = Run("backup now")
-        yield FindingDraft(
-            tr("deployment"),
-            evidence,
-            (tr("Take a backup now. If it fails, the command shows why:"), command),
-        )
+        fix = _look(checkup, checkup.backup) if checkup.backup.is_key_refused else _take_one()
+        yield FindingDraft(tr("deployment"), evidence, fix)
     elif evidence := overdue_writes(checkup.backup, now):
         yield FindingDraft(tr("deployment"), evidence, _look(checkup, checkup.backup))
 
@@ -37,11 +33,17 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
             tr("deployment"),
             evidence,
             _look(checkup, checkup.backup)
-            if checkup.backup.node_ahead or (checkup.backup.journal and scheduled)
-            else (tr("Take a backup now. If it fails, the command shows why:"), Run("backup now")),
+            if checkup.backup.node_ahead
+            or checkup.backup.is_key_refused
+            or (checkup.backup.journal and scheduled)
+            else _take_one(),
         )
     elif checkup.backup and (evidence := unverified_writes(checkup.backup, checkup.time.timestamp())):
         yield FindingDraft(tr("deployment"), evidence, _look(checkup, checkup.backup))
+
+
+def _take_one() -> tuple[str, str]:
+    return tr("Take a backup now. If it fails, the command shows why:"), Run("backup now")
 
 
 def _look(checkup: Checkup, times: BackupTimes) -> tuple[str, str]:
