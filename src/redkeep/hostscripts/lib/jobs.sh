@@ -4,6 +4,7 @@
 job_has_ended() { [ -s "$1/about" ] && flock -s -n "$1/running" true; }
 
 # job_is_given_up FOLDER: it has ended without a result, and no command has shown that. In Python: `JobView.is_given_up`.
+# shellcheck disable=SC2329 # only the alerts call it
 job_is_given_up() { [ -e "$1/unseen" ] && job_has_ended "$1" && ! grep -qs '^{"result": ' "$1/events"; }
 
 # print_if_killed FOLDER: prints the line of jobs/log that a killed job could not write.
