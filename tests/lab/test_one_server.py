@@ -65,4 +65,6 @@ def test_one_server_is_spread_without_losing_a_write(
     status = site.status()
     assert (status["state"], status["suggestions"]) == ("ok", [])
     assert Counter(n["host"] for n in status["nodes"]) == dict.fromkeys(HOSTS, 2)
-    assert all(s["writes"] for s in site.run("plan", "--json").json["survives"] if s["loss"][:5] == "host ")
+    assert all(
+        s["writes_now"] for s in site.run("plan", "--json").json["survives"] if s["loss"][:5] == "host "
+    )
