@@ -31,7 +31,8 @@ MAY_SLEEP = {
         observe/usage/counters observe/usage/memorysurvey observe/usage/readings run/jobs/job run/slotmoves/throttle""",
     "paces work": """keys/comparing migrate/copy/lastcopy run/slotmoves/keymover run/slotmoves/transfer
         run/steps/sentinelswitchover run/steps/switchover""",
-    "repeats a failed request a few times": "backup/choosing hosts/ssh keys/primaries observe/visits watch/notify",
+    "repeats a failed request a few times": "backup/choosing hosts/ssh keys/primaries observe/visits watch/notify "
+    "wire/nodeview",
     "has no operator to speak to, and has a time limit": """watch/hosts/deliver watch/window/reports
         watch/window/round watch/window/turn""",
     "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team watch/window/board",

@@ -248,7 +248,7 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
         ),
         (
             "a replica is proved to have more",
-            NAMED | loaded(OWN, "/400+0") | peers(BARRED) | loaded(TWO, "/400+30"),
+            NAMED | loaded(OWN, "/400+0") | peers(BARRED) | loaded(TWO, "/400+9000"),
             "",
             {},
             f"2 {RELEASE}",

@@ -119,7 +119,7 @@ def linked_until(ago, **fields):
         (
             "cut off, and a loading replica",
             CUT_OFF,
-            peers(server(loading=1, keys=False), RESTARTED),
+            peers(server(loading=1, keys=False), server(keys=False, slave_repl_offset=1)),
             {},
             "replica of 10.0.0.2 at 0",
         ),

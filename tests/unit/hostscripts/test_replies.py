@@ -99,6 +99,6 @@ def test_reply_of_a_sentinel(reply, understood, tmp_path):
 )
 def test_replica_with_the_highest_offset_is_the_best(offsets, best, tmp_path):
     code = 'forget_copies; i=0; for r; do consider_replica $((i++)) "$r"; done; echo -n "$BEST"'
-    replies = [info(slave_repl_offset=offset) for offset in offsets]
+    replies = [info(role="slave", slave_repl_offset=offset) for offset in offsets]
     assert call("crashed", code, *replies, folder=tmp_path) == (0, best)
     assert not list(tmp_path.iterdir())

@@ -39,7 +39,7 @@ async def test_only_an_empty_deployment_is_filled(databases, pages, other_shard,
         monkeypatch.setattr(requirements, name, AsyncMock(return_value=result))
     monkeypatch.setattr(requirements, "require_no_indexes", AsyncMock())
     monkeypatch.setattr(requirements, "_check_sentinels", AsyncMock())
-    monkeypatch.setattr(requirements, "_snapshot_command", lambda _: "redis-cli")
+    monkeypatch.setattr(requirements, "_snapshot_commands", lambda _: {"old.rdb": "redis-cli"})
     monkeypatch.setattr(requirements, "primaries_of", lambda _: [Fake(name="b:1")])
     sides = Mock(
         new=Fake(name="a:1", client=scanning(*pages), info={}),

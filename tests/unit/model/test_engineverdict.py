@@ -78,6 +78,10 @@ async def test_plan_and_check_agree(
             )
         )
         warnings = [draft for draft in drafts if not draft.accepted and draft.severity != "info"]
+        if package and package.fixes is None and warnings and not flaw_findings(option):
+            assert (
+                warnings.pop().evidence in option.doubts
+            )  # without a changelog, both say that nothing is verified
         for planned, checked in zip(flaw_findings(option), warnings, strict=True):
             assert planned.evidence.partition(": ")[2] == checked.evidence.partition(": ")[2]
             assert planned.fix in checked.fix

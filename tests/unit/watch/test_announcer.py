@@ -145,6 +145,8 @@ async def test_recovery_is_held_back_while_writes_fail_again(scene: Scene) -> No
         scene.recover(scene.fail())
         scene.probe._outage = Outage(0, clock.now(), "x:1")
         watch.warn("other", "another warning", "text")
+        while not scene.got["a://"]:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
         assert scene.titles() == ["another warning"]
         scene.probe._outage = None
         await scene.delivered()
