@@ -63,8 +63,8 @@ CASES = {
         "a11 a12 a13",
         "mode: cluster",
         False,
-        "the loss of any host while the primaries are spread as planned; not of host a11 or a12 or a13 if 2 of the 3 "
-        "primaries are there, as after a failover. To spread them again: redkeep switchover --restore",
+        "the loss of any host while the primaries are spread as planned; not of host a11 or a12 or a13 if 2 or more of "
+        "the 3 primaries are there, as after a failover. To spread them again: redkeep switchover --restore",
         ("host a11",),
     ),
     "four-clouds": Case(

@@ -305,7 +305,8 @@ async def _with_origins(
 
     async def origin_of(ip: str) -> Origin:
         found = await origin(points.vantages.get(name), ip, members, public.get(name) or "")
-        is_outside = bool(found.address) and is_private(ip) and network_of(found.address) not in networks
+        # Without a route, there is no source address.
+        is_outside = is_private(ip) and not (found.address and network_of(found.address) in networks)
         return replace(found, is_outside=is_outside, is_member=found.address in own)
 
     doubtful = {a.host for a, visit in vantage.visits.items() if not visit.connects}

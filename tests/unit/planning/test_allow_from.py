@@ -30,9 +30,10 @@ from redkeep.planning.placing.allowfrom import unusable_entries
         ("private", "10.0.0", "255.255.255.255", "admits nothing"),
         ("private", "198.51.100", "203.0.113.7", ""),  # the hosts have only public addresses
         ("public", "10.0.0", "203.0.113.7", ""),
-        ("public", "10.0.0", "10.0.3.7", ""),  # a hairpin NAT can keep the private source
-        ("public", "10.0.0", "192.168.1.20", "is a private address outside"),
-        ("public", "100.64.0", "100.101.3.4", ""),  # an overlay network
+        ("public", "10.0.0", "10.0.3.7", "is a private address"),
+        ("public", "10.0.0", "10.0.0.0/16", "is a private address"),
+        ("public", "10.0.0", "192.168.1.20", "is a private address"),
+        ("public", "100.64.0", "100.101.3.4", "is a private address"),
     ],
 )
 def test_entries_that_cannot_be_a_source(clients: str, private: str, entry: str, words: str) -> None:

@@ -304,7 +304,7 @@ def test_the_endpoint_stops_without_most_sentinels_although_the_primary_is_kept(
         (spec_of("cluster", 6, shards=3), "the loss of any host; not, for example, of hosts h0 + h1"),
         (
             spec_of("cluster", 3),
-            "the loss of any host while the primaries are spread as planned; not of host h0 or h1 or h2 if 2 of "
+            "the loss of any host while the primaries are spread as planned; not of host h0 or h1 or h2 if 2 or more of "
             "the 3 primaries are there, as after a failover. To spread them again: redkeep switchover --restore",
         ),
     ],

@@ -8,6 +8,7 @@ from redkeep.doctor.registry import Fix
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.checkup import Checkup, Node, Origin
+from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 from redkeep.planning.placing.allowfrom import covers
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, security_group_fix
@@ -43,9 +44,11 @@ def blocked_fix(checkup: Checkup, vantage: str, address: Address, node: Node) ->
         source = origin.address or tr(
             "the address of {place}", place=vantage if vantage != HERE else tr("this computer")
         )
+    visits = checkup.vantages[vantage].visits
+    ports = sorted({a.port for a, visit in visits.items() if a.host == address.host and not visit.connects})
     rule = tr(
         "{fix}. Also check on {host} that {which}",
-        fix=security_group_fix(node.host, address.port, [source]),
+        fix=security_group_fix(node.host, listed(ports, len(ports)), [source]),
         host=node.host,
         which=tr("no firewall or panel on the host blocks it"),
     )
@@ -67,6 +70,8 @@ def blocked_fix(checkup: Checkup, vantage: str, address: Address, node: Node) ->
     add = tr("add {source} to allow_from in the deployment file, then:", source=source)
     if not origin.address:
         add = tr("if allow_from lacks {source}, add it in the deployment file, then:", source=source)
+    if "allow_from" in checkup.edited_keys:
+        add = tr("an edit of allow_from waits. It must have {source}. To apply it:", source=source)
     return *lines, add, Run("apply"), tr("the security group must admit that address too")
 
 

@@ -7,12 +7,9 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.privateranges import PRIVATE_RANGES, is_private, is_public, private_range
+from redkeep.model.privateranges import PRIVATE_RANGES, is_private, is_public
 from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.addresses import AddressPlan
-
-#: Overlay networks such as Tailscale give each machine any address of this range.
-_OVERLAY = "100.64.0.0/10"
 
 
 def covers(entries: Iterable[str], address: str) -> bool:
@@ -26,8 +23,6 @@ def unusable_entries(spec: Spec, addresses: AddressPlan, facts: Mapping[str, Hos
         return
     own = {a for host in addresses.hosts.values() for a in (host.private, host.public) if a}
     own |= {address for host in facts.values() for address in host.addresses}
-    # The hosts are in these networks: the cloud's, a VPN's, or a bridge of containers.
-    attached = [_network_around(address) for address in own if is_private(address)]
     for entry in spec.allow_from:
         network = ip_network(entry)
         first, last = str(network[0]), str(network[-1])
@@ -41,7 +36,7 @@ def unusable_entries(spec: Spec, addresses: AddressPlan, facts: Mapping[str, Hos
             yield tr(
                 "{entry} in allow_from admits nothing: no connection comes from such an address", entry=entry
             )
-        elif not network.prefixlen or any(ip_address(address) in network for address in own):
+        elif not network.prefixlen or (first == last and first in own):
             continue
         elif all(ip_address(address).version != network.version for address in given):
             yield tr(
@@ -61,25 +56,14 @@ def unusable_entries(spec: Spec, addresses: AddressPlan, facts: Mapping[str, Hos
                 entry=entry,
                 example=given[0],
             )
-        elif (
-            all(map(is_public, given))
-            and is_private(first)
-            and is_private(last)
-            and not any(network.overlaps(each) for each in attached)
-        ):
+        elif all(map(is_public, given)) and is_private(first) and is_private(last):
             yield tr(
-                "{entry} in allow_from is a private address outside the hosts' networks, but clients get public ones, "
-                "such as {example}. Unless a VPN or a peered network leads there, connections come from the "
-                "application's public address, so list that one",
+                "{entry} in allow_from is a private address, but clients get public ones, such as {example}. "
+                "Connections to those usually come from the application's public address, also within one cloud, so "
+                "list that one",
                 entry=entry,
                 example=given[0],
             )
-
-
-def _network_around(address: str) -> IPv4Network | IPv6Network:
-    if private_range(address) == _OVERLAY:
-        return ip_network(_OVERLAY)
-    return ip_network(f"{address}/{48 if ':' in address else 16}", strict=False)
 
 
 def _has_private(network: IPv4Network | IPv6Network) -> bool:

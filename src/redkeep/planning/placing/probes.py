@@ -217,7 +217,7 @@ def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
     )
 
 
-def security_group_fix(target: str, port: int, sources: Collection[str]) -> str:
+def security_group_fix(target: str, port: int | str, sources: Collection[str]) -> str:
     addresses = ", ".join(dict.fromkeys(sources))
     return tr(
         "add to the security group of {target}: inbound, TCP, port {port}, source {addresses}",

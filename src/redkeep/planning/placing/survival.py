@@ -132,7 +132,7 @@ class _LossModel:
         count = self.voter_count - majority(self.voter_count) + 1
         if count == 1:
             return tr("a primary is there")
-        return tr("{count} of the {total} primaries are there", count=count, total=self.voter_count)
+        return tr("{count} or more of the {total} primaries are there", count=count, total=self.voter_count)
 
     def outcome(self, kind: LossKind, name: str, hosts: tuple[str, ...], places: _Places) -> Survival:
         loss = LOSS_TEXTS[kind].format(name=name)

@@ -8,9 +8,11 @@ from dataclasses import replace
 from redkeep.messages import tr
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
+from redkeep.observe.origins import origin
 from redkeep.observe.reachability import probe
 from redkeep.planning.derive import State
 from redkeep.planning.hostfirewall import FirewallChanges, firewall_changes
+from redkeep.planning.placing.allowfrom import covers
 from redkeep.planning.placing.probes import HERE, Probe, blocked_paths, wanted_probes
 from redkeep.planning.readdress import readdressed_hosts
 from redkeep.run.session import Session
@@ -49,13 +51,23 @@ async def probe_paths(deployment: Session, state: State, plan: Plan, targets: Co
     moved = _hosts_with_new_address(state)
     return [
         p
-        for p in await probe(deployment.fleet.hosts, wanted)
+        for p in await probe(deployment.fleet.hosts, await _without_excluded(deployment, wanted))
         if not (
             p.outcome == "timeout"
             and p.source in moved
             and _awaits_own_firewall(state, plan, p, deployment.edit.touches("allow_from"))
         )
     ]
+
+
+async def _without_excluded(deployment: Session, wanted: list[Probe]) -> list[Probe]:
+    """Leaves out the tests from this computer if ``allow_from`` is known not to admit it."""
+    admitted, excluded = deployment.spec.allow_from, set()
+    for address in {w.address for w in wanted if w.source == HERE and admitted}:
+        source = (await origin(None, address, deployment.fleet.reachable_hosts.values())).address
+        if source and not covers(admitted, source):
+            excluded.add(address)
+    return [w for w in wanted if w.source != HERE or w.address not in excluded]
 
 
 def _hosts_with_new_address(state: State) -> set[str]:
