@@ -16,7 +16,7 @@ def ages(copy: Copy) -> str:
         return tr(", and no write of the last {seconds} s", seconds=copy.last_age)
     text = tr(", and all writes up to {seconds} s ago", seconds=copy.complete_age)
     if copy.last_age is not None and 1 < copy.last_age < copy.complete_age:
-        text += tr(" (none of the last {seconds} s)", seconds=copy.last_age)
+        text += tr(" (perhaps up to {seconds} s ago)", seconds=copy.last_age)
     return text
 
 

@@ -403,7 +403,7 @@ def primary_hints(
             if unreachable:
                 hint += tr(
                     ". If they are lost for good, replace them in the deployment file, then run: {apply}",
-                    apply=Run("apply", *options),
+                    apply=Run("apply", *options).conditional,
                 )
             return (hint,)
     if replica_to_promote(desired, observed) and not current_wait(desired, observed):

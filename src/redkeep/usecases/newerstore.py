@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS, SlotRange
@@ -63,7 +63,21 @@ async def newer_in_store(
                 else tr("of unknown age"),
                 restore=Run("restore", "--at", iso_time(common)).conditional,
             )
+            if (written := _last_write(state, node)) > common:
+                later = tr(
+                    "{node} got its last write at {time}, so it is newer than the store, unless it lagged behind",
+                    node=node.name,
+                    time=iso_time(written),
+                )
+                lines[node.shard] = joined(". ", [later, lines[node.shard]])
     return lines
+
+
+def _last_write(state: State, node: DesiredNode) -> int:
+    """Only the files of a restarted replica tell that time; 0 for any other server."""
+    view = state.observed.views[node.name]
+    age, clock = view.copy.last_age if view.copy.marks else None, view.info.get("server_time_usec", "")
+    return int(clock) // 10**6 - age if age is not None and clock.isdecimal() else 0
 
 
 async def _unreplaced_until(deployment: Session, state: State, node: DesiredNode) -> int:

@@ -4,7 +4,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.hostscripts.gateworld import NOW, description, table
 from tests.unit.world import World, observed, spec, view
 
 from redkeep.model.copies import Copy
@@ -45,6 +45,15 @@ async def test_a_newer_store_is_named_before_a_promotion(known, stored, line, mo
         AsyncMock(return_value=stored), world.desired, world, [world.node(1)]
     )
     assert [line in text for text in lines.values()] == [True] * bool(line)
+
+
+@pytest.mark.parametrize(("stored", "is_said"), [(NOW - 101, True), (NOW - 100, False)])
+async def test_a_copy_with_a_later_write_than_the_store_says_so_first(stored, is_said, monkeypatch):
+    files = view(1, description=description("/400+9"), info={"server_time_usec": str(NOW * 10**6)})
+    world = World(monkeypatch, "standalone off restarted replica", [spec(backup=True), files])
+    look = AsyncMock(return_value={0: stored})
+    (line,) = (await newerstore.newer_in_store(look, world.desired, world, [world.node(1)])).values()
+    assert line.startswith(f"{world.names[1]} got its last write at") == is_said
 
 
 def mark(keys=None, **counters):
