@@ -41,8 +41,10 @@ class Journal(Value):
         reason = {"error": error.what if isinstance(error, RedkeepError) else repr(error)} if error else {}
         self._append(status, step=step.id, host=step.host, seconds=round(seconds, 3), **reason)
 
-    def note(self, text: str) -> None:
-        self._append("note", text=text)
+    def note(self, text: str, second: float | None = None) -> None:
+        """``second`` is the Unix time of something that a job has done earlier."""
+        at = {"at": datetime.fromtimestamp(second, UTC).isoformat(timespec="milliseconds")} if second else {}
+        self._append("note", text=text, **at)
 
     def _append(self, event: str, **details: Any) -> None:
         if self.path is None:

@@ -55,3 +55,8 @@ def test_note_with_invalid_unicode_is_still_written(tmp_path: Path) -> None:
     Journal(path).note("a \udcff name")
     (line,) = path.read_text().splitlines()
     assert json.loads(line)["event"] == "note"
+
+
+def test_a_note_of_a_job_keeps_its_own_time(tmp_path):
+    Journal(tmp_path / "journal", "restore").note("deleted all keys", 1_772_331_240.5)
+    assert [entry["at"] for entry in read_journal(tmp_path / "journal")] == ["2026-03-01T02:14:00.500+00:00"]

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Sequence
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -65,8 +66,10 @@ async def follow(
         async for last in leader.watch(emit):
             state = last.state or {}
             if not last.seen:
-                for text in state.get("journal", ())[noted:]:
-                    journal.note(str(text))
+                # The job of an earlier release has no times.
+                entries = zip_longest(state.get("journal", ()), state.get("journal_times", ()))
+                for text, second in list(entries)[noted:]:
+                    journal.note(str(text), second)
                     noted += 1
             if last.running and (asked := state.get("question")) and asked["number"] > answered:
                 answered = int(asked["number"])

@@ -479,7 +479,8 @@ class _Hosts:
         await self._own.script.run("announce")
 
     def journal(self, text: str) -> None:
-        self._report(journal=[*self._state["journal"], text])
+        times = [*self._state.get("journal_times", ()), time.time()]
+        self._report(journal=[*self._state["journal"], text], journal_times=times)
 
     def _report(self, **changes: Any) -> None:
         self._state |= changes
