@@ -40,6 +40,7 @@ def file(marks, *, last=100, complete=None, offset="-", lineage=f"{A},-,-", stre
     return reply, keys, f"id=3 name=app age=1 user=gate\nid=4 name={name} age=1 user={user} redir=-1\n"
 
 
+JUMPED, BEHIND = ({"server_time_usec": (NOW + seconds) * 10**6} for seconds in (600, -600))
 #: name, first, second, order; for "unknown", the first is the better guess
 CASES = [
     ("a higher offset", live(9), live(8), "newer"),
@@ -64,6 +65,9 @@ CASES = [
     ("it was in sync long after", file("90000+0", complete=79, keys=101), file("4000+500"), "newer"),
     ("not long enough", file("90000+0", complete=80), file("4000+500"), "unknown"),
     ("a wrong clock does not beat the offsets", file("90000+500", last=900), file("4000+500", complete=100), "not-older"),
+    ("a jump proves nothing", file("4000+0", last=150, complete=170), file("3000+", **JUMPED), "unknown"),
+    ("nor does it decide a guess", file("4300+700", **JUMPED), file("4000+990", last=150), "unknown"),
+    ("a clock that was always behind", file("90000+0", complete=79), file("4000+500", last=700, **BEHIND), "not-older"),
     ("a replica that lagged got its writes later", file("900000+0", last=200), file("4000+500"), "unknown"),
     ("one has outlived the primary", live(9000), file("4000+500"), "unknown"),
     ("it was cut off before", file("4000+500"), live(3000, down=200), "newer"),

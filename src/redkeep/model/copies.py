@@ -51,6 +51,8 @@ class Copy(Value):
     last_age: int | None = None
     #: the seconds until the end of its wait for a newer copy (``hostscripts/bar/``)
     wait_left: int | None = None
+    #: the Unix time of its host, from which these count
+    clock: int | None = None
 
     @property
     def points(self) -> list[tuple[int, int | None]]:
@@ -77,10 +79,10 @@ def read_copy(info: Mapping[str, str], keys: int | None, offset: int, clients: s
     """``clients`` is the server's CLIENT LIST. It matters only for a replica that has had no link since its start."""
     count = None if info.get("loading") == "1" else keys
     is_restarted, fork = was_never_linked(info), fork_of(info)
+    clock = (_number(info.get("server_time_usec")) or 0) // 10**6 or None
     if is_restarted and not fork and (match := _NAME.search(clients)):
         until, history, parent, end, position, stretch, complete, last, marks = match.groups()
-        microseconds = _number(info.get("server_time_usec"))
-        now = microseconds // 10**6 if microseconds else int(time.time())
+        now = clock or int(time.time())
         complete_age, last_age = (
             now - int(at) if at != "-" and int(at) <= now else None for at in (complete, last)
         )
@@ -96,13 +98,16 @@ def read_copy(info: Mapping[str, str], keys: int | None, offset: int, clients: s
             complete_age,
             last_age,
             None if until == "-" else max(0, int(until) - now),
+            clock,
         )
     if (is_restarted and offset <= 1) or info.get("loading") == "1":
         return Copy(count)
     is_up = info.get("master_link_status") == "up"
     silence = _number(info.get("master_last_io_seconds_ago" if is_up else "master_link_down_since_seconds"))
     own = Position.parse(info.get("master_replid"), str(offset))
-    copy = Copy(count, own.id if own else "", offset=offset, last_age=None if is_restarted else silence)
+    copy = Copy(
+        count, own.id if own else "", offset=offset, last_age=None if is_restarted else silence, clock=clock
+    )
     if fork and offset <= fork.offset:
         return replace(copy, history=fork.id)
     return replace(copy, parent=fork.id, fork=fork.offset) if fork else copy
@@ -168,7 +173,9 @@ def _surplus(first: Copy, second: Copy) -> int:
     is_later = (
         first.complete_age is not None
         and second.last_age is not None
-        and first.complete_age + _AGE_MARGIN < second.last_age
+        and first.clock is not None
+        and second.clock is not None
+        and _agreed(second.last_age - first.complete_age, first.clock - second.clock) > _AGE_MARGIN
         and (first.reached or 0) >= (second.reached or 0)
     )
     # The stream between two offsets can be all writes, or none.
@@ -195,9 +202,20 @@ def _continues(first: Copy, second: Copy) -> bool:
 
 def _seconds_later(first: Copy, second: Copy) -> int:
     """Returns by how much later the first has got its last write; 0 if that is unknown, or within the rounding."""
-    if first.last_age is None or second.last_age is None or abs(second.last_age - first.last_age) <= 1:
+    if first.last_age is None or second.last_age is None:
         return 0
-    return second.last_age - first.last_age
+    skew = 0 if first.clock is None or second.clock is None else first.clock - second.clock
+    seconds = _agreed(second.last_age - first.last_age, skew)
+    return seconds if abs(seconds) > 1 else 0
+
+
+def _agreed(by_ages: int, skew: int) -> int:
+    """Returns the part of a difference in time that the hosts' ages and their timestamps both show.
+
+    A clock that was always wrong falsifies only the timestamps, and one that has jumped since only the ages.
+    """
+    low, high = sorted((by_ages, by_ages + skew))
+    return max(low, 0) + min(high, 0)
 
 
 def _number(text: str | None) -> int | None:

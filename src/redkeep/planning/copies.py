@@ -27,10 +27,8 @@ def complete_until(observed: Observed, replica: DesiredNode) -> int | None:
     view, facts = observed.views.get(replica.name), observed.facts.get(replica.host)
     if view is None or facts is None:
         return None
-    if (age := view.copy.complete_age) is not None and (
-        clock := view.info.get("server_time_usec", "")
-    ).isdecimal():
-        return int(clock) // 10**6 - age
+    if view.copy.complete_age is not None and view.copy.clock:
+        return view.copy.clock - view.copy.complete_age
     heard = facts.heard.get(replica.paths.name)
     return heard.complete_until(view.info) if heard else None
 

@@ -75,9 +75,8 @@ async def newer_in_store(
 
 def _last_write(state: State, node: DesiredNode) -> int:
     """Only the files of a restarted replica tell that time; 0 for any other server."""
-    view = state.observed.views[node.name]
-    age, clock = view.copy.last_age if view.copy.marks else None, view.info.get("server_time_usec", "")
-    return int(clock) // 10**6 - age if age is not None and clock.isdecimal() else 0
+    copy = state.observed.views[node.name].copy
+    return copy.clock - copy.last_age if copy.marks and copy.clock and copy.last_age is not None else 0
 
 
 async def _unreplaced_until(deployment: Session, state: State, node: DesiredNode) -> int:

@@ -70,7 +70,7 @@ describe_disk() (
     if [ "$last" = 0 ]; then last=-; fi
     text="${history:--},$lineage,$offset,$stretch"
     if [[ ! $text =~ ^(-|[0-9a-f]{40}),(-|[0-9a-f]{40}),(-|[0-9]{1,15}),(-|[0-9]{1,15}),[13]$ ]]; then text=-,-,-,-,1 list=''; fi
-    read_reached "- ${text//,/ } - - - ${list//\// }"
+    read_reached "- ${text//,/ } - - - - ${list//\// }"
     if read_time_of "${text%%,*}" "$VALUE" "$K_HEARD $K_MARKS"; then complete=$VALUE; fi
     echo "$text,$complete,$last,$list"
 )
@@ -79,7 +79,8 @@ describe_disk() (
 OWN_COPY=''
 read_own_copy() {
     if [ -z "$OWN_COPY" ]; then
-        parse_description '' " name=redkeep-copy,-,$(describe_disk) - user=gate" || VALUE='- - - - 1 - - -'
+        parse_description $'\n'"server_time_usec:$(now)000000" " name=redkeep-copy,-,$(describe_disk) - user=gate" ||
+            VALUE='- - - - 1 - - - -'
         OWN_COPY="- $VALUE"
     fi
     VALUE=$OWN_COPY

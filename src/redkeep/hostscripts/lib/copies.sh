@@ -1,7 +1,7 @@
 # ---------------------------------------------------------------- which of two copies of a shard is newer
 # model/copies.py has the same rules with their reasons, and both pass the cases of tests/unit/test_copies.py.
 # A COPY is these words, with "-" for what is unknown:
-#   KEYS HISTORY PARENT FORK OFFSET STRETCH COMPLETE_AGE LAST_AGE WAIT_LEFT OFFSET+BYTES...
+#   KEYS HISTORY PARENT FORK OFFSET STRETCH COMPLETE_AGE LAST_AGE WAIT_LEFT CLOCK OFFSET+BYTES...
 # Only a restarted replica costs a query or a process, so the choice among linked replicas takes no time.
 AGE_MARGIN=20
 CHATTER=65536
@@ -38,7 +38,7 @@ parse_copy() {
     if field_is role slave "$1"; then read_number slave_repl_offset "$1"; else read_number master_repl_offset "$1"; fi
     offset=$VALUE
     if [[ -z $offset || $keys == - ]] || { [ "$offset" -le 1 ] && was_never_linked "$1"; }; then
-        VALUE="$keys - - - - 1 - - -"
+        VALUE="$keys - - - - 1 - - - -"
         return
     fi
     if field_is master_link_status up "$1"; then
@@ -48,33 +48,38 @@ parse_copy() {
     fi
     if read_history_id master_replid "$1"; then history=$VALUE; fi
     if [ $fork != - ] && [ "$offset" -le $fork ]; then history=$parent parent=- fork=-; fi
-    VALUE="$keys $history $parent $fork $offset 1 - $silence -"
+    read_clock "$1"
+    VALUE="$keys $history $parent $fork $offset 1 - $silence - $VALUE"
 }
+
+read_clock() { if read_number server_time_usec "$1" && [ "$VALUE" -ge 1000000 ]; then VALUE=$((VALUE / 1000000)); else VALUE=-; fi; }
 
 read_history_id() { read_field "$1" "$2" && [[ $VALUE =~ ^[0-9a-f]{40}$ && $VALUE == *[!0]* ]]; }
 
 # parse_description INFO CLIENT_LIST: sets VALUE to the words after KEYS, from what gate/position.sh shows. Fails without it.
 parse_description() {
-    local n='(-|0|[1-9][0-9]{0,14})' id='(-|[0-9a-f]{40})' size='(0|[1-9][0-9]{0,14})' now at ages='' left=-
+    local n='(-|0|[1-9][0-9]{0,14})' id='(-|[0-9a-f]{40})' size='(0|[1-9][0-9]{0,14})' now clock at ages='' left=-
     local pattern=" name=redkeep-copy,$n,$id,$id,$n,$n,([13]),$n,$n,((/$size\\+$size?)*) [^"$'\n'"]* user=gate([^a-zA-Z0-9_]|\$)"
     local -a words
     if [[ ! $2 =~ $pattern ]]; then return 1; fi
     words=("${BASH_REMATCH[@]}")
-    if read_number server_time_usec "$1"; then now=$((VALUE / 1000000)); else now=$(now); fi
+    read_clock "$1"
+    clock=$VALUE now=$VALUE
+    if [ "$now" = - ]; then now=$(now); fi
     for at in "${words[7]}" "${words[8]}"; do
         if [ "$at" != - ] && [ "$at" -le "$now" ]; then ages+=" $((now - at))"; else ages+=' -'; fi
     done
     if [ "${words[1]}" != - ]; then left=$((words[1] > now ? words[1] - now : 0)); fi
-    VALUE="${words[*]:2:5}$ages $left${words[9]//\// }"
+    VALUE="${words[*]:2:5}$ages $left $clock${words[9]//\// }"
 }
 
 # unpack_copy COPY: for the functions below, which declare these variables. Sets keys, history, parent, fork, offset,
-# stretch, complete, last, marks, points (the marks and the offset) and reached.
+# stretch, complete, last, clock, notes (the marks), points (the marks and the offset) and reached.
 unpack_copy() {
     local point size
     # shellcheck disable=SC2086 # numbers and IDs
     set -- $1
-    keys=$1 history=$2 parent=$3 fork=$4 offset=$5 stretch=$6 complete=$7 last=$8 notes=${*:10} reached=-1
+    keys=$1 history=$2 parent=$3 fork=$4 offset=$5 stretch=$6 complete=$7 last=$8 clock=${10} notes=${*:11} reached=-1
     points=$notes
     if [ "$offset" != - ]; then points+=" $offset+0"; fi
     for point in $points; do
@@ -86,17 +91,33 @@ unpack_copy() {
 
 # read_reached COPY: sets VALUE to an offset that it has reached at least, or to -1.
 read_reached() {
-    local keys history parent fork offset stretch complete last notes points reached
+    local keys history parent fork offset stretch complete last clock notes points reached
     unpack_copy "$1"
     VALUE=$reached
+}
+
+# read_agreed BY_AGES SKEW: sets VALUE to the part of a difference in time that the ages and the timestamps both show.
+read_agreed() {
+    local low=$(($2 < 0 ? $1 + $2 : $1)) high=$(($2 < 0 ? $1 : $1 + $2))
+    VALUE=$(((low > 0 ? low : 0) + (high < 0 ? high : 0)))
+}
+
+# read_seconds_later LAST CLOCK OTHER_LAST OTHER_CLOCK: sets VALUE to how much later the first has got its last write, or 0.
+read_seconds_later() {
+    local skew=0
+    VALUE=0
+    if [[ $1 == - || $3 == - ]]; then return 0; fi
+    if [[ $2 != - && $4 != - ]]; then skew=$(($2 - $4)); fi
+    read_agreed $(($3 - $1)) $skew
+    if [ "${VALUE#-}" -le 1 ]; then VALUE=0; fi
 }
 
 # read_surplus FIRST SECOND: sets VALUE to the bytes of writes that the first has beyond all of the second, at least. It
 # is negative without such a proof.
 read_surplus() {
-    local keys history parent fork offset stretch complete last notes points reached own other size gap
+    local keys history parent fork offset stretch complete last clock notes points reached own other size gap
     unpack_copy "$2"
-    local keys2=$keys history2=$history last2=$last points2=$points reached2=$reached
+    local keys2=$keys history2=$history last2=$last clock2=$clock points2=$points reached2=$reached
     unpack_copy "$1"
     VALUE=-1
     if [[ $keys2 == 0 && -z $points2 ]]; then
@@ -107,7 +128,10 @@ read_surplus() {
     if [ "$history" != "$history2" ]; then
         if [ "$parent" != "$history2" ] || { [ "$fork" != - ] && [ "$reached2" -gt "$fork" ]; }; then return; fi
     fi
-    if [[ $complete != - && $last2 != - ]] && ((complete + AGE_MARGIN < last2 && (reached < 0 ? 0 : reached) >= reached2)); then VALUE=0; fi
+    if [[ $complete != - && $last2 != - && $clock != - && $clock2 != - ]] && (((reached < 0 ? 0 : reached) >= reached2)); then
+        read_agreed $((last2 - complete)) $((clock - clock2))
+        VALUE=$((VALUE > AGE_MARGIN ? 0 : -1))
+    fi
     for own in $points; do
         for other in $points2; do
             if [[ $other == *+ ]]; then continue; fi
@@ -120,14 +144,15 @@ read_surplus() {
 
 # has_more FIRST SECOND: for a copy that has all writes of the second one.
 has_more() {
-    local keys history parent fork offset stretch complete last notes points reached
+    local keys history parent fork offset stretch complete last clock notes points reached
     unpack_copy "$2"
-    local keys2=$keys offset2=$offset last2=$last
+    local keys2=$keys offset2=$offset last2=$last clock2=$clock
     unpack_copy "$1"
     if [[ $offset != - && $offset2 != - ]]; then
         [ "$offset" -gt "$offset2" ]
     else
-        [[ $keys != - && $keys2 != - && $keys != "$keys2" ]] || { [[ -n $notes && $last != - && $last2 != - ]] && ((last2 - last > 1)); }
+        read_seconds_later "$last" "$clock" "$last2" "$clock2"
+        [[ $keys != - && $keys2 != - && $keys != "$keys2" ]] || [[ -n $notes && $VALUE -gt 0 ]]
     fi
 }
 
@@ -149,7 +174,7 @@ compare_copies() {
 
 # is_better FIRST SECOND: true to prefer the first copy. If compare_copies cannot tell, this is a guess.
 is_better() {
-    local keys history parent fork offset stretch complete last notes points reached gap=0
+    local keys history parent fork offset stretch complete last clock notes points reached gap=0
     compare_copies "$1" "$2"
     case $VALUE in
         newer | not-older) return 0 ;;
@@ -157,7 +182,7 @@ is_better() {
         equal) [[ ${1%% *} != - && ${2%% *} != - ]] && [ "${1%% *}" -gt "${2%% *}" ]; return ;;
     esac
     unpack_copy "$2"
-    local keys2=$keys history2=$history parent2=$parent last2=$last reached2=$reached
+    local keys2=$keys history2=$history parent2=$parent last2=$last clock2=$clock reached2=$reached
     unpack_copy "$1"
     if [ "$history" = "$history2" ] && ((reached >= 0 && reached2 >= 0)); then gap=$((reached - reached2)); fi
     if [[ $keys != "$keys2" && ($keys == 0 || $keys2 == 0) ]]; then
@@ -166,8 +191,8 @@ is_better() {
         true
     elif [[ $parent2 != - && $parent2 == "$history" ]]; then
         false
-    elif [[ $last != - && $last2 != - ]] && ((${gap#-} <= CHATTER && (last - last2 > 1 || last2 - last > 1))); then
-        ((last < last2))
+    elif read_seconds_later "$last" "$clock" "$last2" "$clock2" && ((${gap#-} <= CHATTER && VALUE)); then
+        ((VALUE > 0))
     elif ((gap)); then
         ((gap > 0))
     elif [[ $last != "$last2" && ($last == - || $last2 == -) ]]; then
