@@ -21,6 +21,7 @@ ask() { echo "ask $*" >&5; IFS= read -r -d '' -u 6 REPLY; }
 query() {
     case $2,${3-} in
         INFO,* | SENTINEL,MASTER | SENTINEL,CKQUORUM) ask "$1 $2"; printf '%s' "$REPLY" ;;
+        CLIENT,LIST) ;; # the model's servers have no descriptions, so nothing is proved about their files
         *) end_round send "$@" ;;
     esac
 }
