@@ -25,7 +25,7 @@ EARLY = "REDKEEP_TEST_EVIDENCE"
 FILE_BYTES = 512 << 10
 _OUTPUT_CHARACTERS, _COMMANDS, _LOGS, _SEARCHED_FOLDERS = 8000, 300, 100, 2000
 _SAVING_S, _PROGRAM_S = 90, 20
-_LOG_NAMES = ("log", "output", "events")
+_LOG_NAMES = ("log", "output", "events", "journal")
 
 Saver = Callable[[Path], None]
 

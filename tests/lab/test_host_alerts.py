@@ -137,7 +137,7 @@ def test_a_host_that_can_send_again_says_so(fresh_lab, tmp_path):
         shop.look()
         shop.block("a12")
         lab.exec(
-            "a12", f"install -d -o redkeep {BASE}/6379/data/kept/20260301-021500"
+            "a12", f"install -d -m 755 {BASE}/6379/data/kept/20260301-021500"
         )  # only a12 sees this notice
         until(lambda: "a12 cannot send" in "\n".join(shop.look()), seconds=200)
         shop.look()

@@ -29,6 +29,7 @@ from redkeep.planning.hostfiles.gate import (
     gate_acl_rules,
     gate_env,
 )
+from tests import traces
 from tests.live.servers import available
 from tests.ports import free_block
 
@@ -81,9 +82,9 @@ class Outcomes:
 
     def __init__(self, scenarios: dict[str, Scenario], base: Path) -> None:
         self.pool = ThreadPoolExecutor(4)
+        self.folders = {name: base / str(i) for i, name in enumerate(scenarios)}
         self.futures = {
-            name: self.pool.submit(scenario.run, base / str(i))
-            for i, (name, scenario) in enumerate(scenarios.items())
+            name: self.pool.submit(each.run, self.folders[name]) for name, each in scenarios.items()
         }
 
 
@@ -111,6 +112,7 @@ def on_engines(*variants: tuple[Any, ...], engines: dict[str, Installed] | None 
         ]
 
         def test(scenario: Scenario, outcomes: Outcomes, request: pytest.FixtureRequest) -> None:
+            traces.note_folder(outcomes.folders[request.node.name])
             outcomes.futures[request.node.name].result()
 
         test.__name__, test.__doc__ = body.__name__, body.__doc__
