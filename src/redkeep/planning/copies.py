@@ -69,10 +69,33 @@ def data_age(observed: Observed, replica: DesiredNode) -> str:
     return ages(copy_of(observed, replica))
 
 
+def starting_replicas(desired: Desired, observed: Observed, node: DesiredNode) -> list[DesiredNode]:
+    """Returns the shard's other replicas that wait at their gate or load, so nothing is known of their data."""
+    followed = desired.at(observed.views[node.name].primary) if node.name in observed.views else None
+
+    def is_starting(other: DesiredNode) -> bool:
+        if view := observed.views.get(other.name):
+            return view.info.get("loading") == "1" and not view.syncing
+        facts = observed.facts.get(other.host)
+        return facts is not None and facts.services.get(other.paths.unit) == "activating"
+
+    others = (n for n in desired.servers if n.shard == node.shard and n not in (node, followed))
+    return [other for other in others if is_starting(other)]
+
+
 def doubt(desired: Desired, observed: Observed, node: DesiredNode) -> str:
     """Names the replicas that might have newer data than this server. Empty if none might."""
     others = [n for n in replicas_with_data(desired, observed, node.shard) if n != node]
-    return cannot_tell(node.name, copy_of(observed, node), [(n.name, copy_of(observed, n)) for n in others])
+    read = cannot_tell(node.name, copy_of(observed, node), [(n.name, copy_of(observed, n)) for n in others])
+    unread = (
+        tr(
+            "Redkeep cannot tell whether {other} has newer data than {name}: it is still starting",
+            other=other.name,
+            name=node.name,
+        )
+        for other in starting_replicas(desired, observed, node)
+    )
+    return joined(". ", filter(None, [read, *unread]))
 
 
 def why_chosen(desired: Desired, observed: Observed, node: DesiredNode) -> str:

@@ -6,6 +6,7 @@ The host of the old primary stays in the deployment, and need not answer. Nothin
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,14 +15,14 @@ from redkeep.hosts.sessions import connect_in_outage, host_key_prompt, refuse_ad
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approval, Approve, Emit, confirm, question
+from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import change_of_primary
 from redkeep.planning.awaiting import Wait
-from redkeep.planning.copies import best_replica, has_copy, newer_replica
+from redkeep.planning.copies import best_replica, has_copy, newer_replica, starting_replicas
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint import reachable_proxies
@@ -50,6 +51,9 @@ from redkeep.state import promotion
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.apply.risks import confirm_risk
 from redkeep.usecases.newerstore import Look, newer_in_store
+
+#: Seconds to wait for replicas that are starting. A gate whose peers are off needs about 15.
+_START_S = 45
 
 
 class PromoteResult(Value):
@@ -80,6 +84,7 @@ async def promote(
         deployment.require_created()
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
+        state = await _with_started_replicas(deployment, state, node, emit)
         result = await _promote(deployment, state, node, look, approve, emit)
         if spec.endpoint:
             state = await with_current_proxies(
@@ -87,6 +92,41 @@ async def promote(
             )
             await _require_writes_through_proxies(deployment, state, node)
         return replace(result, unchecked=tuple(c.text for c in unchecked_proxies(deployment, state)))
+
+
+async def _with_started_replicas(deployment: Session, state: State, node: DesiredNode, emit: Emit) -> State:
+    """Waits until the copies of a host that has just returned can be compared. After that, the cost names them."""
+
+    def starting(now: State) -> list[str]:
+        down = (n for n in now.desired.servers if _has_no_primary(now, n.shard))
+        # Without a majority, the replicas of other shards are promoted too.
+        return sorted(
+            {
+                other.name
+                for n in down
+                if n.name in now.observed.views
+                for other in starting_replicas(now.desired, now.observed, n)
+            }
+        )
+
+    deadline = time.monotonic() + _START_S
+    if _has_no_primary(state, node.shard) and (names := starting(state)):
+        emit(
+            Note(
+                tr(
+                    "waiting for replicas that are starting, and might have newer data: {nodes}",
+                    nodes=listed(names),
+                )
+            )
+        )
+        while starting(state) and time.monotonic() < deadline:
+            await asyncio.sleep(1)
+            state = await current_state(deployment, state)
+    return state
+
+
+def _has_no_primary(state: State, shard: int) -> bool:
+    return not any(n.shard == shard and is_primary(state.observed, n) for n in state.desired.servers)
 
 
 async def _promote(

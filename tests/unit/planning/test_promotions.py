@@ -25,6 +25,7 @@ from redkeep.planning.successor import successor_steps
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.run.steps import removal
 from redkeep.run.steps.failover import require_silence
+from redkeep.usecases import promote
 from redkeep.usecases.promote import _require_best
 
 NEVER_LINKED = {"master_link_down_since_seconds": "-1"}
@@ -365,3 +366,30 @@ async def test_a_node_is_taken_down_only_without_data_of_its_own(
     with suppress(EngineError):
         await getattr(removal, step)(context, servers[0].step("remove", step, ""))
     assert taken == servers[:is_taken_down]
+
+
+def with_second_replica_starting(words):
+    desired, observed, servers = situation("standalone", words)[:3]
+    facts = observed.hosts[servers[2].host]
+    facts = replace(facts, services={**facts.services, servers[2].paths.unit: "activating"})
+    return desired, replace(observed, hosts={**observed.hosts, servers[2].host: facts}), servers
+
+
+@pytest.mark.parametrize("words", ["off restarted down", "off restarted loading"])
+def test_the_advice_names_a_replica_that_is_still_starting(words):
+    desired, observed, servers = with_second_replica_starting(words)
+    ((_, remedy),) = promotions(desired, observed)
+    assert f"cannot tell whether {servers[2].name} has newer data" in str(remedy)
+
+
+def test_promote_waits_for_a_replica_that_is_still_starting(monkeypatch):
+    desired, before, servers = with_second_replica_starting("off restarted down")
+    after = situation("standalone", "off restarted replica")[1]
+    looks = [SimpleNamespace(desired=desired, observed=observed) for observed in (before, before, after)]
+
+    async def look_again(*_):
+        return looks.pop(0)
+
+    monkeypatch.setattr(promote, "current_state", look_again)
+    state = asyncio.run(promote._with_started_replicas(None, looks.pop(0), servers[1], lambda event: None))
+    assert state.observed is after
