@@ -6,7 +6,7 @@ from tests.live.servers import until
 from tests.terminal import at_terminal
 
 from .alerted import ALERTS, BASE, TOKEN, alerted
-from .site import unit
+from .site import NAME, unit
 from .test_backup_lab import BACKUP, COMMON_SETTINGS, CREDENTIALS, s3_server
 
 pytestmark = pytest.mark.timeout(900)
@@ -132,20 +132,29 @@ def test_a_host_that_can_send_again_says_so(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS[:2])
     with alerted(lab, tmp_path) as shop:
         site = shop.site
+
+        def look():
+            shop.on_all("systemctl reset-failed")  # systemd allows five starts within ten seconds
+            return shop.look()
+
         site.write(f"mode: standalone\nreplicas: 1\nengine: {{flavor: redis, source: package}}\n{ALERTS}")
         site.run("apply", "--yes", env=shop.urls).ok()
-        shop.look()
+        look()
         shop.block("a12")
-        lab.exec(
-            "a12", f"install -d -m 755 {BASE}/6379/data/kept/20260301-021500"
-        )  # only a12 sees this notice
-        until(lambda: "a12 cannot send" in "\n".join(shop.look()), seconds=200)
-        shop.look()
+        # Only a12 sees this notice. It tries to send it only if a11 does not look meanwhile, and take it over.
+        lab.exec("a11", f"systemctl stop redkeep-{NAME}-keep.timer")
+        lab.exec("a12", f"install -d -m 755 {BASE}/6379/data/kept/20260301-021500")
+        start = f"systemctl reset-failed; systemctl start redkeep-{NAME}-alerts.service"
+        tried = f"{start}; test -e {BASE}/alerts/failing && echo yes"
+        until(lambda: lab.exec("a12", tried, check=False).stdout, seconds=60)
+        lab.exec("a11", f"systemctl start redkeep-{NAME}-keep.timer")
+        until(lambda: "a12 cannot send" in "\n".join(look()), seconds=60)
+        look()
         assert "Alerts: a12 cannot send" in site.run("status").text
         shop.unblock("a12")
-        assert [text.splitlines()[0] for text in shop.look()] == ["shop: the host a12 can send alerts again"]
+        assert [text.splitlines()[0] for text in look()] == ["shop: the host a12 can send alerts again"]
         assert "Alerts: from the hosts" in site.run("status").text
-        assert shop.look() == []
+        assert look() == []
 
 
 @pytest.mark.hosts("destroy")

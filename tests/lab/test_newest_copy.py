@@ -219,9 +219,11 @@ def test_drawn_stops_and_returns(fresh_lab, tmp_path, number, mode, persistence)
     began = time.monotonic()
     primary = until(has_primary, seconds=400)
     kept = outage.keys(primary)
+    # A replica that was only starting is no excuse: promote waits for it.
+    is_unsure = said.count("cannot tell") > said.count("it is still starting")
     missing = {node: len((keys & outage.acknowledged) - kept) for node, keys in copies.items()}
     print(
         f"RESULT {number} {mode} {persistence}: {primary} after {time.monotonic() - began:.0f} s, promote {promoted}, "
-        f"disks {[len(keys) for keys in on_disks.values()]}, has {len(kept)}, cannot tell {'cannot tell' in said}"
+        f"disks {[len(keys) for keys in on_disks.values()]}, has {len(kept)}, cannot tell {is_unsure}"
     )
-    assert not any(missing.values()) or "cannot tell" in said, missing
+    assert not any(missing.values()) or is_unsure, missing
