@@ -75,6 +75,8 @@ async def newer_in_store(
 
 def _last_write(state: State, node: DesiredNode) -> int:
     """Only the files of a restarted replica tell that time; 0 for any other server."""
+    if node.name not in state.observed.views:
+        return 0
     copy = state.observed.views[node.name].copy
     return copy.clock - copy.last_age if copy.marks and copy.clock and copy.last_age is not None else 0
 

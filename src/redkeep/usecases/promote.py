@@ -6,7 +6,6 @@ The host of the old primary stays in the deployment, and need not answer. Nothin
 from __future__ import annotations
 
 import asyncio
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from redkeep.hosts.sessions import connect_in_outage, host_key_prompt, refuse_ad
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
+from redkeep.model.events import Approval, Approve, Emit, confirm, question
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
@@ -47,6 +46,7 @@ from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.endwait import end_wait
 from redkeep.run.steps.failover import fail_over
+from redkeep.run.waiting import wait_for
 from redkeep.state import promotion
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.apply.risks import confirm_risk
@@ -84,7 +84,7 @@ async def promote(
         deployment.require_created()
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
-        state = await _with_started_replicas(deployment, state, node, emit)
+        state = await _with_started_replicas(deployment, state, node)
         result = await _promote(deployment, state, node, look, approve, emit)
         if spec.endpoint:
             state = await with_current_proxies(
@@ -94,7 +94,7 @@ async def promote(
         return replace(result, unchecked=tuple(c.text for c in unchecked_proxies(deployment, state)))
 
 
-async def _with_started_replicas(deployment: Session, state: State, node: DesiredNode, emit: Emit) -> State:
+async def _with_started_replicas(deployment: Session, state: State, node: DesiredNode) -> State:
     """Waits until the copies of a host that has just returned can be compared. After that, the cost names them."""
 
     def starting(now: State) -> list[str]:
@@ -109,19 +109,14 @@ async def _with_started_replicas(deployment: Session, state: State, node: Desire
             }
         )
 
-    deadline = time.monotonic() + _START_S
+    async def have_started() -> bool:
+        nonlocal state
+        state = await current_state(deployment, state)
+        return not starting(state)
+
     if _has_no_primary(state, node.shard) and (names := starting(state)):
-        emit(
-            Note(
-                tr(
-                    "waiting for replicas that are starting, and might have newer data: {nodes}",
-                    nodes=listed(names),
-                )
-            )
-        )
-        while starting(state) and time.monotonic() < deadline:
-            await asyncio.sleep(1)
-            state = await current_state(deployment, state)
+        what = tr("replicas that are starting, and might have newer data ({nodes})", nodes=listed(names))
+        await wait_for(what, have_started, stalled_after=_START_S, poll=1)
     return state
 
 

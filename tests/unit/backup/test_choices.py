@@ -15,6 +15,7 @@ from redkeep.backup.chains import flushes_in, last_restorable_second, parse_chai
 from redkeep.backup.choosing import choose, find_backup
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.errors import RedkeepError
+from redkeep.model.copies import Copy
 from redkeep.model.slots import SlotRange
 from redkeep.usecases.newerstore import newer_in_store
 
@@ -145,7 +146,7 @@ def test_the_plan_says_that_sentinels_behind_a_cut_have_replaced_the_primary(
     uploader, after_cut, follows, warned
 ):
     nodes = {host: Stub(name=f"{host}:1", host=host, shard=0) for host in "ab"}
-    views = {"a:1": Stub(role="primary", cluster=None)}
+    views = {"a:1": Stub(role="primary", cluster=None, copy=Copy())}
     silence = {"last-ok-ping-reply": str(int((time.time() - START) * 1000))}
     entry = Stub(address=follows, replica_details=[Stub(address="b", fields=silence)])
     spec = Stub(mode="sentinel", backup=True, timing=Stub(detection_ms=5000))

@@ -391,5 +391,5 @@ def test_promote_waits_for_a_replica_that_is_still_starting(monkeypatch):
         return looks.pop(0)
 
     monkeypatch.setattr(promote, "current_state", look_again)
-    state = asyncio.run(promote._with_started_replicas(None, looks.pop(0), servers[1], lambda event: None))
+    state = asyncio.run(promote._with_started_replicas(None, looks.pop(0), servers[1]))
     assert state.observed is after
