@@ -24,6 +24,7 @@
     - docs/size.md
     - docs/size-examples.md
     - docs/tencent-or-alibaba.md
+    - docs/two-servers.md
     - docs/cheap-servers.md
     - docs/login.md
     - docs/firewalls.md

@@ -181,6 +181,7 @@ suppress:
 #   network      hosts of the same network use their private addresses. Default: the part of zone before the slash; without
 #                a zone, the /16 (IPv6: /48) of the private address
 #   data_dir     replaces the deployment's data_dir on this host
+#   witness      true: the host only votes in failovers, and gets no data. Only for mode: sentinel. Write it as witness: true
 #   fingerprint  of the SSH host key. With it, the first login asks no question. To print it on the host:
 #                ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub
 hosts:

@@ -90,6 +90,8 @@ def stalling_disks(machines):
 
 #: The MemTotal of a virtual machine with 1 GB.
 ONE_GB = 973 << 20
+#: The smallest witness. The lab leaves its programs less than a real kernel of that size would.
+QUARTER_GB = 256 << 20
 
 
 def best_available():

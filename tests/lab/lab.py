@@ -61,6 +61,7 @@ class Lab:
         shared: str = "",
         real_disks: bool = False,
         memory: int = 0,
+        witness: str = "",
         poor: bool = False,
         tenants: Sequence[str] = (),
     ) -> None:
@@ -70,6 +71,7 @@ class Lab:
         loses what was not synced. ``memory`` is each host's MemTotal in bytes, and implies ``real_disks``.
         ``poor`` gives the cheapest servers of two clouds: thin links, slow real disks, and 1 GB of memory.
         The hosts in ``tenants`` run an application in Docker, and a MariaDB with 40 % of the memory, by default of 2 GB.
+        The host ``witness`` has 256 MB, if the others have a limit.
         """
         self.poor = poor
         memory = memory or (hardware.ONE_GB if poor else 2 * hardware.ONE_GB if tenants else 0)
@@ -79,7 +81,7 @@ class Lab:
         if reason:
             raise LabUnavailable(reason)
         self.hosts: dict[str, Host] = hosts_of(hosts)
-        self._layers, self._shared = layers, shared
+        self._layers, self._shared, self._witness = layers, shared, witness
         prepare(host.distribution for host in self.hosts.values())
         cgroups.sweep()
         self._instance = f"{os.getpid()}-{secrets.token_hex(3)}"
@@ -127,7 +129,7 @@ class Lab:
                 self._groups,
                 logs / f"{name}.log",
                 real_disk=self._real_disks,
-                memory=self._memory,
+                memory=min(self._memory, hardware.QUARTER_GB) if name == self._witness else self._memory,
                 slow_disk=self.poor,
             )
             for name, host in self.hosts.items()

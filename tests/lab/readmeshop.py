@@ -15,7 +15,7 @@ FILE = (
     "endpoint: {port: 6400, containers: true, hosts: [a11, a12, a13]}\n" + BACKUP + ALERTS
 )
 #: Notes each acknowledged key in a file of its container, which outlasts a reboot.
-_WRITER = (
+WRITER = (
     "['bash', '-c', 'export REDISCLI_AUTH=$$REDIS_PASSWORD; while sleep 0.5; do key=$$HOSTNAME:$$EPOCHREALTIME; "
     '[ "$$(redis-cli -h $$REDIS_HOST -p $$REDIS_PORT SET $$key 1)" != OK ] || echo $$key >>/tmp/keys; done\']'
 )
@@ -86,7 +86,7 @@ def shop(fresh_lab, folder, later):
         site.run("apply", "--yes", env=hosts.urls).ok()
         lines, password = site.run("client", "compose").ok().stdout, site.access()["common"]["password"]
         for host in HOSTS:
-            lab.tenants.compose(host, "shop", _WRITER, lines=lines, variables={"REDIS_PASSWORD": password})
+            lab.tenants.compose(host, "shop", WRITER, lines=lines, variables={"REDIS_PASSWORD": password})
             lab.exec(host, _PASSING)
         with lab.inside("cli"), site.client() as client:
             for number in range(200):

@@ -39,11 +39,11 @@ class Site:
         run = Redkeep(folder, network=lab.network_of(), environment={"HOME": str(home)}, timeout=280.0)
         return cls(lab, run)
 
-    def write(self, text: str, *, user: str = "root", only: Collection[str] = ()) -> None:
+    def write(self, text: str, *, user: str = "root", only: Collection[str] = (), witness: str = "") -> None:
         """Writes the deployment file: ``text`` plus all hosts (or ``only`` these), each in its own zone."""
         lines = [
             f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}, "
-            f"zone: {'aliyun' if h.cloud == 'a' else 'tencent'}/z{i}}}"
+            f"zone: {'aliyun' if h.cloud == 'a' else 'tencent'}/z{i}{', witness: true' * (h.name == witness)}}}"
             for i, h in enumerate(self.lab.hosts.values())
             if not only or h.name in only
         ]

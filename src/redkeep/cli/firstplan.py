@@ -50,6 +50,15 @@ def _servers(planned: PlanReport) -> str:
     ]
     if count := len(planned.sentinels):
         parts.append(tr("{count} Sentinels", count=count))
+    if names := planned.spec.witnesses:
+        parts.append(
+            trn(
+                "witness {hosts}, without data",
+                "witnesses {hosts}, without data",
+                len(names),
+                hosts=listed(names),
+            )
+        )
     return joined("; ", parts)
 
 

@@ -12,11 +12,11 @@ from redkeep.cli.output import clean, err, out, out_json, wrapped
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
 from redkeep.messages import tr
-from redkeep.migrate.container.initfile import LOCAL_STORE, examine, new_answers, write_file
+from redkeep.migrate.container.initfile import examine, new_answers, write_file
 from redkeep.model.advice import SUBJECT, Run
 from redkeep.model.container import ContainerName
 from redkeep.model.targets import Access
-from redkeep.usecases.init import Answers, parse_host, render, require_new
+from redkeep.usecases.init import STORE_FOLDER, Answers, parse_host, render, require_new
 
 
 def init_from_container(
@@ -51,7 +51,7 @@ def init_from_container(
         answers = initprompts.with_store_alerts_and_window(answers)
     is_own_store = not answers.store and len(hosts) == 1
     spec, left_out = write_file(
-        old, replace(answers, store=LOCAL_STORE) if is_own_store else answers, file, force=force
+        old, replace(answers, store=STORE_FOLDER) if is_own_store else answers, file, force=force
     )
     notes = [
         tr("not kept, because no deployment file can have it: {line}", line=clean(line)) for line in left_out
@@ -76,16 +76,20 @@ def init_from_container(
         notes.append(
             tr(
                 "Backups go to {folder} on that host, so they are lost with it. For a bucket, change `to` in the file.",
-                folder=LOCAL_STORE,
+                folder=STORE_FOLDER,
             )
         )
     elif not answers.store:
         notes.append(
             tr(
-                "The deployment has no backups. Several hosts need a store that they share: repeat this command with "
-                "--force and --backup STORE."
+                "The deployment has no backups. Repeat this command with --force and --backup STORE: a bucket, or a "
+                "folder on any machine that you reach with SSH, such as sftp:{host}:{folder}",
+                host=(spec.witnesses or (spec.hosts[-1].name,))[0],
+                folder=STORE_FOLDER,
             )
         )
+    if len(hosts) == 2 and answers.mode == "standalone":
+        notes.append(initprompts.TWO_HOSTS_NOTE)
     for note in notes:
         (err if json else out)(wrapped(note))
     if json:

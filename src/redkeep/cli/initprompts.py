@@ -14,14 +14,17 @@ from redkeep.errors import UsageError
 from redkeep.messages import joined, tr, tr_in
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
+from redkeep.model.finding import either
 from redkeep.usecases.init import (
     Answers,
     clients_at,
+    data_hosts,
     needs_outage,
     parse_host,
     parse_networks,
     public_address,
     render,
+    store_on,
 )
 
 #: The words of the Chinese questions, as answers.
@@ -30,6 +33,8 @@ _CHINESE_ANSWERS = {
     "单机": "standalone",
     "哨兵": "sentinel",
     "集群": "cluster",
+    "见证": "witness",
+    "仲裁": "witness",
     "接受": "accept",
     "主机": "hosts",
     "这些主机": "hosts",
@@ -46,14 +51,28 @@ _MODES = {
         "              Needs client libraries that support Redis Cluster"
     ),
 }
+_TWO_HOSTS = tr("Two hosts cannot fail over by themselves: the one that is left is no majority.")
+_TWO_HOST_MODES = {
+    "witness": tr("automatic failover; needs a tiny third server (256 MB) to vote"),
+    "standalone": tr("a replica; if the primary is lost, you run redkeep promote"),
+}
+_WITNESS_MODE = tr("like sentinel, but one small host (256 MB) only votes")
+_OTHER_MODES = tr(
+    "You can add a witness later. With only these two hosts, sentinel and cluster survive the crash of a server "
+    "process, but not the loss of a host; the file then says accept_risk: [one-host]."
+)
+TWO_HOSTS_NOTE = tr(
+    "The second host gets a replica. If the primary is lost, you promote it yourself. For automatic failover, add a "
+    "tiny third server (256 MB) to the file with `witness: true`, and write `mode: sentinel`; that also works later."
+)
 _FEW_HOSTS = tr(
     "With {hosts}, sentinel and cluster run several nodes on one host. They survive the crash of a server process, "
     "but not the loss of that host. The file then says accept_risk: [one-host], "
     "and you can add hosts later without an outage."
 )
 _STORE_QUESTION = tr(
-    "Where should backups go? Paste a bucket's address from your cloud's console, or enter sftp:USER@HOST:/PATH, "
-    "or a directory that all hosts share. The bucket's keys are asked for later."
+    "Where should backups go? Paste a bucket's address from your cloud's console; its keys are asked for later. "
+    "Without a bucket, enter USER@HOST:/PATH for a folder on any machine that you reach with SSH, such as a NAS."
 )
 _RECIPIENT_QUESTION = tr(
     "Where should alerts go? Paste a webhook address (DingTalk, WeCom, Feishu, Slack or your own) or an Apprise URL. "
@@ -100,15 +119,59 @@ def ask_missing(mode: str | None, host: list[str] | None) -> tuple[str, list[str
         while not host or not _are_valid(host):
             host = _logins(_ask(tr("Hosts"), words=("local",)))
         host = _with_ssh_user(host)
-    if not mode:
-        err(tr("\nWhich mode?"))
-        for name, meaning in _MODES.items():
+    return (mode, host) if mode else _ask_mode(host)
+
+
+def _ask_mode(hosts: list[str]) -> tuple[str, list[str]]:
+    """Returns the mode, and the hosts. The answer ``witness`` is the mode sentinel with such a host."""
+    if len(data_hosts(_parsed(hosts))) < len(hosts):
+        return "sentinel", hosts
+    err(tr("\nWhich mode?"))
+    modes = {**_MODES, "witness": _WITNESS_MODE} if len(hosts) in (2, 3) else _MODES
+    if len(hosts) == 2:
+        _show_two_host_choice()
+    else:
+        for name, meaning in modes.items():
             err(f"  {name:<12}" + meaning)
-        if len(host) < 3 and host != ["local"]:
-            err(_few_hosts_text(len(host)))
-        suggestion = "sentinel" if len(host) > 2 else "standalone"
-        mode = _ask(tr("Mode"), default=suggestion, choices=tuple(_MODES))
-    return mode, host
+        if len(hosts) == 1 and hosts != ["local"]:
+            err(_few_hosts_text(1))
+    mode = _ask(tr("Mode"), default="sentinel" if len(hosts) > 2 else "standalone", choices=tuple(modes))
+    return ("sentinel", _with_witness(hosts)) if mode == "witness" else (mode, hosts)
+
+
+def _show_two_host_choice() -> None:
+    err(wrapped(_TWO_HOSTS))
+    for name, meaning in _TWO_HOST_MODES.items():
+        err(f"  {name:<12}" + meaning)
+    err(wrapped(_OTHER_MODES))
+
+
+def _with_witness(hosts: list[str]) -> list[str]:
+    """Adds a witness to two hosts, or makes one of three hosts the witness."""
+    if len(hosts) == 3:
+        logins = [host["ssh"] for host in _parsed(hosts)]
+        err("\n" + wrapped(tr("Which of them is the witness? It gets no data.")))
+        while (typed := _ask(tr("Witness"), default=logins[-1])) not in (
+            names := {
+                each: i
+                for i, h in enumerate(_parsed(hosts))
+                for each in (h["name"], h["ssh"], h["ssh"].rpartition("@")[2])
+            }
+        ):
+            err(tr("Please type {expected}.", expected=either(logins)))
+        return [f"{host},witness=true" if i == names[typed] else host for i, host in enumerate(hosts)]
+    err("\n" + wrapped(tr("Enter the SSH login of the witness, such as root@203.0.113.13. It gets no data.")))
+    while True:
+        if len(typed_hosts := _logins(_ask(tr("Witness")))) != 1:
+            err(tr("Please type {expected}.", expected=tr("one login")))
+        elif _are_valid([*hosts, *typed_hosts]):
+            (login,) = _with_ssh_user(typed_hosts)
+            is_named = "=" in login.partition(",")[0] or any(h["name"] == "witness" for h in _parsed(hosts))
+            return [*hosts, f"{'' if is_named else 'witness='}{login},witness=true"]
+
+
+def _parsed(hosts: list[str]) -> tuple[dict[str, str], ...]:
+    return tuple(parse_host(text, i) for i, text in enumerate(hosts, start=1))
 
 
 def _with_ssh_user(hosts: list[str]) -> list[str]:
@@ -142,7 +205,9 @@ def with_name(answers: Answers) -> Answers:
 
 def _check_hosts(hosts: list[str]) -> None:
     """Raises ``UsageError`` if no mode accepts these hosts."""
-    render(Answers("standalone", tuple(parse_host(text, i) for i, text in enumerate(hosts, start=1))))
+    parsed = _parsed(hosts)
+    has_witness = len(data_hosts(parsed)) < len(parsed)
+    render(Answers("sentinel" if has_witness else "standalone", parsed, accept_risk=has_witness))
 
 
 def _are_valid(hosts: list[str]) -> bool:
@@ -167,10 +232,19 @@ def _few_hosts_text(count: int) -> str:
     return wrapped(_FEW_HOSTS.format(hosts=tr("one host") if count == 1 else tr("two hosts")))
 
 
-def ask_risk(hosts: int) -> bool:
-    """Whether the user accepts several nodes on one host."""
-    err("\n" + _few_hosts_text(hosts))
-    return _ask(tr("Accept this risk, or use standalone"), choices=("accept", "standalone")) == "accept"
+def ask_risk(mode: str, hosts: list[str]) -> tuple[str, list[str], bool]:
+    """Returns the mode, the hosts, and whether the user accepts several nodes on one host."""
+    if len(hosts) == len(data_hosts(_parsed(hosts))) == 2:
+        err("")
+        _show_two_host_choice()
+        question, choices = tr("Accept this risk, or use witness or standalone"), ("accept", *_TWO_HOST_MODES)
+    else:
+        err("\n" + _few_hosts_text(len(hosts)))
+        question, choices = tr("Accept this risk, or use standalone"), ("accept", "standalone")
+    answer = _ask(question, choices=choices)
+    if answer == "witness":
+        return mode, _with_witness(hosts), False
+    return mode if answer == "accept" else answer, hosts, answer == "accept"
 
 
 def ask_applications(mode: str) -> tuple[str, tuple[str, ...]]:
@@ -207,7 +281,7 @@ def ask_applications(mode: str) -> tuple[str, tuple[str, ...]]:
 
 def with_store_alerts_and_window(answers: Answers) -> Answers:
     """Asks where backups and alerts go, and when the hosts may install fixes."""
-    answers = _with_alerts(replace(answers, store=answers.store or _ask_store()))
+    answers = _with_alerts(replace(answers, store=answers.store or _ask_store(answers.hosts)))
     if answers.recipient:  # a window needs alerts
         return _with_window(answers)
     err(
@@ -218,15 +292,25 @@ def with_store_alerts_and_window(answers: Answers) -> Answers:
     return answers
 
 
-def _ask_store() -> str:
+def _ask_store(hosts: tuple[dict[str, str], ...]) -> str:
     """Returns the value of ``backup.to``, or an empty string for Enter."""
     from redkeep.model.deploymentfile.problems import BadValue
     from redkeep.model.typedstore import backup_location
     from redkeep.model.typedtext import without_broken_characters
 
+    host = next((each for each in hosts if "witness" in each), hosts[-1])
+    own = (
+        tr("Or enter {name} for a folder on the witness.")
+        if "witness" in host
+        else tr("Or enter {name} for a folder on {login}; such backups are lost together with that host.")
+    )
     err("\n" + wrapped(_STORE_QUESTION))
+    err(wrapped(own.format(name=host["name"], login=host["ssh"])))
     prompt = translated(tr("Backup store (Enter to skip)"))
     while answer := typer.prompt(prompt, "", show_default=False, err=True).strip():
+        for each in hosts:
+            if answer.lower() in (each["name"], each["ssh"], *(["witness"] if "witness" in each else [])):
+                return store_on(each, hosts)
         try:
             return backup_location(without_broken_characters(answer), _ask)
         except BadValue as error:

@@ -53,6 +53,6 @@ def migrate_instead(source: str, mode: str, modules: Iterable[LoadedModule] = ()
 
 def source_url(spec: Spec, host_name: str = "", port: int = 0) -> str:
     """Returns the URL at which other hosts reach a server of this deployment file; by default the first server."""
-    host = spec.host(host_name) if host_name else spec.hosts[0]
+    host = spec.host(host_name) if host_name else spec.data_hosts[0]
     address = host.private or host.public or ("127.0.0.1" if host.is_local else host.ssh_host)
     return f"{'rediss' if spec.tls is True else 'redis'}://{Address(address, port or spec.port)}"

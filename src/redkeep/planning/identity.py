@@ -109,7 +109,9 @@ class Identity(Value):
             if host.name not in used:
                 continue
             entry: dict[str, Any] = {
-                "entry": host.model_dump(mode="json", exclude_defaults=True, exclude={"data_dir", "dns"})
+                "entry": host.model_dump(
+                    mode="json", exclude_defaults=True, exclude={"data_dir", "dns", "witness"}
+                )
             }
             if address_plan:
                 entry |= address_plan[host.name].as_dict("announce", "private", "public")

@@ -176,7 +176,7 @@ def _endpoint_advice(spec: Spec) -> str:
         return ""
     line = "containers: true"
     if not spec.endpoint:
-        line = f"endpoint: {{port: 6400, containers: true, hosts: [{', '.join(h.name for h in spec.hosts)}]}}"
+        line = f"endpoint: {{port: 6400, containers: true, hosts: [{', '.join(h.name for h in spec.data_hosts)}]}}"
     where = tr("under `endpoint`") if spec.endpoint else tr("into the deployment file")
     return tr("write `{line}` {where}, and run {apply}", line=line, where=where, apply=Run("apply"))
 

@@ -27,12 +27,14 @@ from redkeep.state import newfile, oldcontainer
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets import entered
 
-_HOST_KEYS = ("private", "public", "dns", "zone", "network", "fingerprint")
+_HOST_KEYS = ("private", "public", "dns", "zone", "network", "fingerprint", "witness")
 #: Text that needs no quotes in a YAML flow mapping: a word or path, an IPv4 address, or a number with a unit.
 _PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9_./@-]*|[0-9]+(\.[0-9]+){3}|[0-9]+(\.[0-9]+)?[A-Za-z]+", re.ASCII)
 #: The first port of a Cluster on one host, as in most tutorials.
 _ONE_HOST_CLUSTER_PORT = 7001
 _ENDPOINT_PORT = 6400
+#: Where backups go on a host of the deployment.
+STORE_FOLDER = "/var/backups/redkeep"
 #: The number of ports that are left for the nodes of a host, from its first port on.
 _NODE_PORTS = 20
 _YAML_KEYWORDS = ("true", "false", "null", "yes", "no", "on", "off")
@@ -72,12 +74,21 @@ def lacks_hosts(mode: str, hosts: Sequence[dict[str, str]]) -> bool:
     return mode in ("sentinel", "cluster") and len(hosts) < 3 and all(h["ssh"] != "local" for h in hosts)
 
 
+def data_hosts(hosts: Sequence[dict[str, str]]) -> list[dict[str, str]]:
+    return [host for host in hosts if "witness" not in host]
+
+
+def store_on(host: dict[str, str], hosts: Sequence[dict[str, str]]) -> str:
+    """Returns ``backup.to`` for a folder on one of the hosts."""
+    return STORE_FOLDER if len(hosts) == 1 else f"sftp:{host['name']}:{STORE_FOLDER}"
+
+
 def endpoint_on_all(hosts: Sequence[dict[str, str]], first_port: int | None = None) -> EndpointSpec:
     """Returns an endpoint for the programs and containers of these hosts, on a port that no node takes."""
     is_taken = first_port is not None and 0 <= _ENDPOINT_PORT - first_port < _NODE_PORTS
     port = _ENDPOINT_PORT + (100 if is_taken else 0)
     return EndpointSpec.model_validate(
-        {"port": port, "containers": True, "hosts": [h["name"] for h in hosts]}
+        {"port": port, "containers": True, "hosts": [h["name"] for h in data_hosts(hosts)]}
     )
 
 
@@ -108,10 +119,13 @@ def parse_host(text: str, index: int) -> dict[str, str]:
     host = {"name": name, "ssh": ssh}
     for part in rest:
         key, _, value = part.partition("=")
-        if key not in _HOST_KEYS or not value:
+        if key == "witness" and value.lower() in ("", "true", "yes", "false", "no"):
+            host |= {} if value.lower() in ("false", "no") else {key: "true"}
+            continue
+        if key not in _HOST_KEYS or not value or key == "witness":
             hint = tr(
                 "write NAME=user@address, then any of {options}, separated by commas",
-                options=", ".join(f"{k}=..." for k in _HOST_KEYS),
+                options=", ".join(f"{k}={'true' if k == 'witness' else '...'}" for k in _HOST_KEYS),
             )
             raise UsageError(
                 tr("not a valid host option: {part}", part=part), where=f"--host {text}", next=hint
@@ -122,6 +136,18 @@ def parse_host(text: str, index: int) -> dict[str, str]:
 
 def render(answers: Answers) -> str:
     """Returns the text of the deployment file. Raises ``UsageError`` if the answers are invalid."""
+    if (
+        answers.mode == "sentinel"
+        and len(data_hosts(answers.hosts)) == len(answers.hosts) == 2
+        and not answers.accept_risk
+    ):
+        what = tr("too few hosts: with two, no majority is left to vote when one is lost")
+        hint = tr(
+            "for automatic failover, add a tiny third server (256 MB) that only votes: --host USER@ADDRESS,witness=true. "
+            "For a replica that you promote yourself, give --mode standalone. To run several nodes on one host, "
+            "add --accept-risk"
+        )
+        raise UsageError(what, where="redkeep init: hosts", next=hint)
     hosts = tuple(
         {**host, "public": address} if (address := public_address(host)) else host for host in answers.hosts
     )
@@ -132,6 +158,9 @@ def render(answers: Answers) -> str:
     if port is None and answers.mode == "cluster" and len(hosts) == 1 and lacks_hosts(answers.mode, hosts):
         port = _ONE_HOST_CLUSTER_PORT
     more = [] if port is None else [f"port: {port}"]
+    if answers.mode == "standalone" and len(hosts) > 1:
+        replicas = f"{min(len(hosts) - 1, 2):<18}"
+        more += [tr("replicas: {count}# if the primary is lost: redkeep promote", count=replicas)]
     if answers.allow_from:
         more += [tr("allow_from:                 # the applications; all others are blocked")]
         more += [f"  - {scalar(network)}" for network in answers.allow_from]
@@ -181,7 +210,7 @@ def _examples_for_hosts(answers: Answers) -> list[str]:
     if answers.mode != "cluster" and not answers.endpoint and all("name" in host for host in answers.hosts):
         lines += [tr("# endpoint:                 # one address for the containers of these hosts")]
         lines += [f"#   port: {_ENDPOINT_PORT}", "#   containers: true", "#   hosts:"]
-        lines += [f"#     - {scalar(host['name'])}" for host in answers.hosts]
+        lines += [f"#     - {scalar(host['name'])}" for host in data_hosts(answers.hosts)]
     return lines
 
 
@@ -311,13 +340,17 @@ def host_lines(hosts: tuple[dict[str, str], ...]) -> str:
     for host in hosts:
         line = f"  - {_flow_mapping(host)}"
         if len(line) > 80:
-            line = "  - " + "\n    ".join(f"{key}: {scalar(value)}" for key, value in host.items())
+            line = "  - " + "\n    ".join(_entries(host))
         lines.append(line)
     return "\n".join(lines)
 
 
 def _flow_mapping(mapping: dict[str, str]) -> str:
-    return "{" + ", ".join(f"{key}: {scalar(value)}" for key, value in mapping.items()) + "}"
+    return "{" + ", ".join(_entries(mapping)) + "}"
+
+
+def _entries(mapping: dict[str, str]) -> list[str]:
+    return [f"{key}: {value if key == 'witness' else scalar(value)}" for key, value in mapping.items()]
 
 
 def scalar(value: str) -> str:

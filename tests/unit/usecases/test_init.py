@@ -141,3 +141,12 @@ def test_a_deployment_on_one_host_gets_an_append_only_file() -> None:
     hosts = tuple({"name": f"h{n}", "ssh": f"root@10.0.0.{n}"} for n in (1, 2, 3))
     assert load(render(Answers("standalone", hosts[:1])), "f").aof
     assert not load(render(Answers("sentinel", hosts)), "f").aof
+
+
+def test_two_hosts_are_told_both_ways_and_both_work():
+    with pytest.raises(UsageError) as refused:
+        render(Answers("sentinel", hosts("a", "b")))
+    assert "witness=true" in refused.value.next
+    assert "--mode standalone" in refused.value.next
+    assert load(render(Answers("standalone", hosts("a", "b")))).replicas == 1
+    assert load(render(Answers("sentinel", hosts("a", "b", "w=c,witness=true")))).witnesses == ("w",)

@@ -53,7 +53,8 @@ def init(
     host: list[str] | None = typer.Option(
         None,
         help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. Repeatable.\n"
-        "Full format: [NAME=]HOST, then optionally ,public=IP ,private=IP ,dns=NAME ,zone=CLOUD/ZONE. Example: "
+        "Full format: [NAME=]HOST, then optionally ,public=IP ,private=IP ,dns=NAME ,zone=CLOUD/ZONE, "
+        "or ,witness=true for a small host that only votes. Example: "
         "h1=root@10.0.0.5,public=203.0.113.11",
     ),
     mode: str | None = typer.Option(
@@ -107,8 +108,8 @@ def init(
     backup: str = typer.Option(
         "",
         metavar="STORE",
-        help="Where backups go, as `backup.to` in the file: s3:URL, sftp:USER@HOST:/PATH, or a directory that all "
-        "hosts share.",
+        help="Where backups go, as `backup.to` in the file: s3:URL; sftp:USER@HOST:/PATH for any machine that you "
+        "reach with SSH; or a directory that all hosts share.",
     ),
     access: Access = FROM_OPTIONS,
     force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
@@ -196,8 +197,8 @@ def init(
         accept_risk = offered  # the list of modes has described the risk
         # A Cluster on two hosts is a valid file without the key, and programs that answer expect no question there.
         if not offered and sys.stdin.isatty() and not json and (mode, len(hosts)) != ("cluster", 2):
-            accept_risk = initprompts.ask_risk(len(hosts))
-            mode = mode if accept_risk else "standalone"
+            mode, host, accept_risk = initprompts.ask_risk(mode, host)
+            hosts, offered = tuple(parse_host(text, i) for i, text in enumerate(host, start=1)), True
     endpoint = None
     if asks and host != ["local"] and not networks and clients in (None, "private"):
         clients, networks = initprompts.ask_applications(mode)
@@ -232,6 +233,8 @@ def init(
     spec = write(render(answers), file, force=force)
     keep_for_apply(answers, file)
     _show_result(spec, file, json=json, next=Run("apply"))
+    if mode == "standalone" and len(hosts) == 2 and not (offered or json):
+        out(wrapped(initprompts.TWO_HOSTS_NOTE))
     if lacks_hosts(mode, hosts) and not accept_risk and not json:
         out(
             wrapped(

@@ -53,7 +53,6 @@ _USUAL_PORT, _OTHER_ENDPOINT_PORT, _SENTINEL_PORT = 6379, 6400, 26379
 #: From this version on, Redis has what Valkey 8 lacks. So a package of it is kept, although it is older.
 _FORKED = Version(7, 4)
 #: The store of a single host, if the user names none.
-LOCAL_STORE = "/var/backups/redkeep"
 #: Settings of the container itself, and those that the deployment's failover needs.
 _NOT_KEPT = re.compile(
     r"unixsocket|tls-.*|syslog-.*|replica-priority|repl-diskless-.*|enable-.*|locale-collate"

@@ -25,6 +25,9 @@ from redkeep.model.window import Window
 def conflicts(spec: Spec) -> Iterator[Problem]:
     """Yields conflicts between keys. With ``adopted: true`` (servers not created by Redkeep), checks only the hosts."""
     yield from _pause_problems(spec)
+    if problem := _witness_problem(spec):
+        yield problem  # the counts of hosts depend on it
+        return
     if spec.adopted and spec.hosts:
         yield from _host_problems(spec)
         return
@@ -38,7 +41,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
     yield from _account_problems(spec)
     yield from _module_problems(spec)
     yield from _window_problems(spec)
-    if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
+    if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.data_hosts):
         hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
         yield Problem(
             ("settings", "unixsocket"), tr("several servers on one host cannot share one socket"), hint
@@ -55,6 +58,29 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
             tr("the setting `save` contradicts `persistence: {persistence}`", persistence=spec.persistence),
             tr("write persistence: rdb"),
         )
+
+
+def _witness_problem(spec: Spec) -> Problem | None:
+    if not spec.witnesses:
+        return None
+    path: KeyPath = ("hosts", spec.hosts.index(spec.host(spec.witnesses[0])), "witness")
+    if spec.mode == "cluster":
+        what = tr(
+            "a Cluster cannot have a witness: only primaries vote there, and each has a part of the data"
+        )
+        return Problem(
+            path, what, tr("write `mode: sentinel`, or remove `witness` and let the host have data")
+        )
+    if spec.mode == "standalone":
+        what = tr("a witness votes in automatic failovers, and `mode: standalone` has none")
+        return Problem(path, what, tr("write `mode: sentinel`, or remove that host"))
+    if not spec.data_hosts:
+        what = tr("all hosts are witnesses, so none can have the data")
+        return Problem(path, what, tr("write `witness: true` only for the small host"))
+    if len(spec.witnesses) > spec.sentinels:
+        what = tr("each witness needs a Sentinel, and there are only {count}", count=spec.sentinels)
+        return Problem(("sentinels",), what, tr("write sentinels: {count}", count=len(spec.witnesses) | 1))
+    return None
 
 
 def _window_problems(spec: Spec) -> Iterator[Problem]:
@@ -150,7 +176,21 @@ def _count_problems(spec: Spec) -> Iterator[Problem]:
         "add hosts, or write {line} to run several on one host (they fail together with that host)",
         line=spec.line_to_accept("one-host"),
     )
-    if spec.replicas >= host_count:
+    if spec.mode == "sentinel" and host_count == 2 and not spec.witnesses:
+        hint = tr(
+            "for automatic failover, add a third host with `witness: true`: it only votes, and needs 256 MB. For a "
+            "replica that you promote yourself, write `mode: standalone` and `replicas: 1`. Or write {line} to run "
+            "several on one host (they fail together with that host)",
+            line=spec.line_to_accept("one-host"),
+        )
+    if spec.witnesses and spec.replicas >= (data_count := len(spec.data_hosts)):
+        what = tr(
+            "too few hosts: a primary and its replicas need {count} hosts, and a witness gets no data",
+            count=spec.replicas + 1,
+        )
+        fewer = tr(", or write replicas: {count}", count=data_count - 1) if data_count > 1 else ""
+        yield Problem(("hosts",), what, hint + fewer)
+    elif spec.replicas >= host_count:
         what = tr(
             "too few hosts: a primary and its replicas need {count} hosts, but {available}",
             count=spec.replicas + 1,
@@ -235,7 +275,7 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
 
 def _port_problems(spec: Spec) -> Iterator[Problem]:
     """Yields port conflicts on a host, assuming that nodes are spread evenly over the hosts."""
-    per_host = ceil(spec.nodes_total / len(spec.hosts))
+    per_host = ceil(spec.nodes_total / len(spec.data_hosts))
     # (name in messages, key in the deployment file, ports)
     ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + per_host))]
     if spec.mode == "cluster":
@@ -296,10 +336,11 @@ def _endpoint_problems(spec: Spec) -> Iterator[Problem]:
             tr("with `auth: none`, every container of these hosts could read and delete all keys"),
             tr("write `auth: password`, or remove `containers`"),
         )
-    per_host = {spec.port: spec.nodes_total, spec.sentinel_port if spec.sentinels else 0: spec.sentinels}
-    is_node_port = any(
-        0 <= endpoint.port - first < ceil(n / len(spec.hosts)) for first, n in per_host.items()
+    per_host = (
+        (spec.port, ceil(spec.nodes_total / len(spec.data_hosts))),
+        (spec.sentinel_port, ceil(spec.sentinels / len(spec.hosts))),
     )
+    is_node_port = any(0 <= endpoint.port - first < count for first, count in per_host)
     for index, host in enumerate(endpoint.hosts):
         path: KeyPath = ("endpoint", "hosts", index)
         same = next((h for h in spec.hosts if h.name == host.name), None)

@@ -7,7 +7,16 @@ import re
 from collections.abc import Iterable
 from typing import Annotated, Any
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    StrictBool,
+    StrictStr,
+    model_validator,
+)
 from pydantic.fields import FieldInfo
 
 from redkeep.messages import tr
@@ -205,6 +214,11 @@ class HostSpec(SpecModel):
     )
     data_dir: DataDirPath | None = Field(
         default=None, description="Replaces the deployment's `data_dir` on this host."
+    )
+    witness: StrictBool = Field(
+        default=False,
+        description="true: the host runs only a Sentinel, which votes in failovers, and never gets data. "
+        "256 MB of memory are enough. Only for `mode: sentinel`.",
     )
 
     @model_validator(mode="before")

@@ -77,7 +77,8 @@ class Spec(SpecModel):
     replicas: Annotated[StrictInt, Field(ge=0, le=20), ALL_HOSTS | MEMBERS] = Field(
         default=0,
         json_schema_extra=_without_default,
-        description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
+        description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode "
+        "(1 with two hosts and a witness), 0 in standalone mode.",
     )
     maxmemory: Annotated[
         int | Literal["auto"] | None,
@@ -241,6 +242,15 @@ class Spec(SpecModel):
         return self.hosts[0].is_local
 
     @property
+    def data_hosts(self) -> tuple[HostSpec, ...]:
+        """The hosts that may run servers."""
+        return tuple(host for host in self.hosts if not host.witness)
+
+    @property
+    def witnesses(self) -> tuple[str, ...]:
+        return tuple(host.name for host in self.hosts if host.witness)
+
+    @property
     def zones(self) -> dict[str, str]:
         """Host name -> its zone. A host without the key ``zone`` counts as a separate zone."""
         return {host.name: host.zone or host.name for host in self.hosts}
@@ -332,7 +342,9 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
     mode = filled.get("mode")
     cluster, sentinel = mode == "cluster", mode == "sentinel"
     filled.setdefault("shards", 3 if cluster else 1)
-    filled.setdefault("replicas", 1 if cluster else 2 if sentinel else 0)
+    witnesses = [*map(_is_witness, hosts)] if isinstance(hosts, tuple | list) else []
+    is_pair = any(witnesses) and witnesses.count(False) < 3
+    filled.setdefault("replicas", 1 if cluster or (sentinel and is_pair) else 2 if sentinel else 0)
     backup = filled.get("backup")
     if isinstance(backup, dict) and backup.get("every"):
         filled.setdefault("persistence", "rdb+aof")
@@ -342,6 +354,12 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
     if not sentinel and type(filled["sentinels"]) is int:
         filled["sentinels"] = 0
     return filled
+
+
+def _is_witness(host: Any) -> bool:
+    return (
+        host.witness if isinstance(host, HostSpec) else isinstance(host, dict) and host.get("witness") is True
+    )
 
 
 def _is_local(host: Any) -> bool:

@@ -22,6 +22,7 @@ from redkeep.planning.placing.placement import (
     PlacedNode,
     Placement,
     host_of,
+    may_stay,
     place,
     place_around,
     port_of,
@@ -165,7 +166,7 @@ def _split_nodes(
         if shard is not None and actual is not None and actual.shard is not None:
             shard = actual.shard  # the Cluster might have moved the node to another shard
         shard_stays = shard is None or shard < spec.shards
-        if name not in stored.leaving and host_of(name) in zones and shard_stays:
+        if name not in stored.leaving and may_stay(spec, name, shard) and shard_stays:
             staying[name] = (shard, role)
     roles = {n: actual_roles[n].role if n in actual_roles else role for n, (_, role) in staying.items()}
     groups: dict[int | None, list[str]] = defaultdict(list)
@@ -173,9 +174,16 @@ def _split_nodes(
         groups[shard].append(name)
     load = Counter(host_of(n) for n in staying)
     for shard, names in groups.items():
-        limit = spec.sentinels if shard is None else 1 + spec.replicas
+        limit, fixed = 1 + spec.replicas, set()
+        if shard is None:  # each witness keeps its first Sentinel, or gets one
+            firsts = {host_of(name): name for name in sorted(names, key=port_of, reverse=True)}
+            fixed = {firsts[host] for host in spec.witnesses if host in firsts}
+            limit = spec.sentinels - len(spec.witnesses) + len(fixed)
         while len(names) > limit:
-            surplus = max(names, key=lambda n: _removal_rank(n, names, zones, roles, load))
+            surplus = max(
+                (n for n in names if n not in fixed),
+                key=lambda n: _removal_rank(n, names, zones, roles, load),
+            )
             names.remove(surplus)
             load[host_of(surplus)] -= 1
             del staying[surplus]

@@ -104,15 +104,19 @@ def majority(members: int) -> int:
     return members // 2 + 1
 
 
+def may_stay(spec: Spec, node_name: str, shard: int | None) -> bool:
+    """Whether the node's host is in the deployment file, and may run such a node."""
+    return any(host.name == host_of(node_name) for host in (spec.hosts if shard is None else spec.data_hosts))
+
+
 def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[str] = ()) -> Placement:
     """Places the deployment's nodes. Existing nodes keep their host and role, and missing nodes are added.
 
-    ``existing`` has the nodes whose shard is known. A node is replaced if its host is no longer in the deployment file.
+    ``existing`` has the nodes whose shard is known. A node is replaced unless it ``may_stay``.
     If the other nodes are where a placement from scratch puts them, that placement is returned, so an interrupted
     creation continues as planned. ``taken`` names the nodes that are being removed, whose ports are still in use.
     """
-    hosts = {host.name for host in spec.hosts}
-    kept = {name: entry for name, entry in (existing or {}).items() if host_of(name) in hosts}
+    kept = {name: entry for name, entry in (existing or {}).items() if may_stay(spec, name, entry[0])}
     fresh = _arrange(spec, {}, taken)
     planned = {node.name: node.shard for node in fresh.nodes}
     matches_fresh = all(planned.get(name, -1) == shard for name, (shard, _) in kept.items())
@@ -174,9 +178,9 @@ def _arrange(
         used_names.add(f"{host}:{port}")
         return port
 
-    hosts = [host.name for host in spec.hosts]
+    hosts = [host.name for host in spec.data_hosts]
     old_sentinels = sorted(name for name, (shard, _) in kept.items() if shard is None)
-    sentinel_hosts = [host_of(name) for name in old_sentinels]
+    sentinel_hosts = [host_of(name) for name in old_sentinels if host_of(name) in hosts]
     assignments = _assignments(spec, kept, new_primaries=new_primaries)
     solver = PlacementSolver(spec, assignments, map(hosts.index, sentinel_hosts))
     solver.arrange()
@@ -198,7 +202,7 @@ def _assignments(spec: Spec, kept: NodeRoles, *, new_primaries: bool) -> list[As
 
     Without ``new_primaries``, a shard with an existing node gets no new primary: its servers decide on the primary.
     """
-    order = {host.name: index for index, host in enumerate(spec.hosts)}
+    order = {host.name: index for index, host in enumerate(spec.data_hosts)}
     assignments = [
         Assignment(shard, role == "primary", order[host_of(name)], name)
         for name, (shard, role) in kept.items()
@@ -220,7 +224,7 @@ def _assignments(spec: Spec, kept: NodeRoles, *, new_primaries: bool) -> list[As
 
 
 def _next_sentinel_host(spec: Spec, servers: list[PlacedNode], sentinels: list[PlacedNode]) -> str:
-    """Spreads the Sentinels over hosts and zones, and prefers hosts without a server.
+    """Spreads the Sentinels over hosts and zones, and prefers witnesses, then other hosts without a server.
 
     A Sentinel on the primary's host fails together with the primary. With two zones, the zone without the primary
     gets the majority. If one zone fails, either the primary or enough Sentinels for a failover survive.
@@ -231,6 +235,7 @@ def _next_sentinel_host(spec: Spec, servers: list[PlacedNode], sentinels: list[P
     def cost(host: str) -> tuple[int, ...]:
         return (
             sum(node.host == host for node in sentinels),
+            host not in spec.witnesses,
             sum(zones[node.host] == zones[host] for node in sentinels),
             sum(zones[node.host] == zones[host] for node in primaries),
             sum(node.host == host for node in primaries),

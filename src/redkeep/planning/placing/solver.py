@@ -32,7 +32,7 @@ _MAX_ATTEMPTS = 1_000
 
 @dataclass
 class Assignment:
-    """A server and its host. ``host`` is an index into the hosts of the deployment file.
+    """A server and its host. ``host`` is an index into ``Spec.data_hosts``.
 
     A server with a ``name`` exists already, and cannot move.
     """
@@ -54,10 +54,12 @@ class PlacementSolver:
         """``sentinels`` has the host index of each existing Sentinel."""
         self.assignments = assignments
         self._sentinels = Counter(sentinels)
-        self._hosts = len(spec.hosts)
-        names = sorted({host.zone for host in spec.hosts if host.zone})
+        self._hosts = len(spec.data_hosts)
+        names = sorted({host.zone for host in spec.data_hosts if host.zone})
         # Host index -> zone number. A host without a zone gets a negative number of its own.
-        self._zones = [names.index(host.zone) if host.zone else -1 - i for i, host in enumerate(spec.hosts)]
+        self._zones = [
+            names.index(host.zone) if host.zone else -1 - i for i, host in enumerate(spec.data_hosts)
+        ]
         self._max_load = ceil(len(assignments) / self._hosts) + 1
         # The number of primaries that can be lost while the rest are still a majority.
         self._max_primaries = (spec.shards - 1) // 2 if spec.mode == "cluster" else spec.shards

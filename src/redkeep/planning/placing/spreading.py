@@ -27,7 +27,9 @@ def spread(
     """
     # Hosts that this change would empty count too. Otherwise spreading would begin in the middle of the change.
     hosts_before, hosts_after = set(map(host_of, stored)), {node.host for node in unspread.nodes}
-    if spec.zones.keys() <= hosts_before & hosts_after:
+    with_data = {host_of(n) for n, (shard, _) in stored.items() if shard is not None}
+    with_data &= {node.host for node in unspread.servers}
+    if spec.zones.keys() <= hosts_before & hosts_after and all(h.name in with_data for h in spec.data_hosts):
         return None
     # On three or more hosts, a switchover is enough to even out the primaries.
     with_primaries = spec.mode == "cluster" and min(len(hosts_before), len(hosts_after)) < _CLUSTER_HOSTS
@@ -42,12 +44,13 @@ def spread(
 def _crowding(spec: Spec, placement: Placement, *, with_primaries: bool) -> tuple[int, int]:
     """Returns how many copies and Sentinels, and how many primaries, exceed an even share of their host."""
 
-    def surplus(hosts: Iterable[str]) -> int:
+    def surplus(hosts: Iterable[str], available: int = len(spec.data_hosts)) -> int:
         counts = Counter(hosts)
-        share = ceil(counts.total() / len(spec.hosts))
+        share = ceil(counts.total() / available)
         return sum(max(0, count - share) for count in counts.values())
 
-    copies = sum(surplus(n.host for n in group) for group in (*placement.shards, placement.sentinels))
+    copies = sum(surplus(n.host for n in group) for group in placement.shards)
+    copies += surplus((n.host for n in placement.sentinels), len(spec.hosts))
     primaries = surplus(n.host for n in placement.servers if n.initial_role == "primary")
     return copies, primaries if with_primaries else 0
 
@@ -57,7 +60,7 @@ def _nodes_to_keep(spec: Spec, nodes: NodeRoles, stored: NodeRoles) -> NodeRoles
 
     Primaries stay before replicas, to save switchovers. Low ports stay first, because applications begin with them.
     """
-    hosts = len(spec.hosts)
+    hosts = len(spec.data_hosts)
     kept: dict[str, tuple[int | None, Role]] = {}
     in_group: Counter[tuple[str, int | None]] = Counter()
     servers: Counter[str] = Counter()
@@ -65,9 +68,9 @@ def _nodes_to_keep(spec: Spec, nodes: NodeRoles, stored: NodeRoles) -> NodeRoles
 
     def keep(name: str, role: Role) -> None:
         host, shard = host_of(name), nodes[name][0]
-        group_size = spec.sentinels if shard is None else 1 + spec.replicas
+        share = spec.sentinels / len(spec.hosts) if shard is None else (1 + spec.replicas) / hosts
         if (
-            in_group[host, shard] >= ceil(group_size / hosts)
+            in_group[host, shard] >= ceil(share)
             or (shard is not None and servers[host] >= ceil(spec.nodes_total / hosts))
             or (
                 role == "primary"

@@ -336,7 +336,13 @@ def _sentinel_risk(placement: Placement) -> RefusedError | None:
             count=len(sentinels),
             hosts=hosts,
         )
-        return RefusedError(what, where=where, next=tr("add hosts, so that each Sentinel has its own host"))
+        return RefusedError(
+            what,
+            where=where,
+            next=tr(
+                "add hosts, so that each Sentinel has its own host; a tiny one with `witness: true` is enough"
+            ),
+        )
     return None
 
 

@@ -183,6 +183,8 @@ class _Host:
 
     async def can_copy(self) -> bool:
         """Whether this host has memory for a temporary server beside its servers, when those have the backup's keys."""
+        if not self._request["own_servers"] and not self._request["snapshots"]:  # such as a witness
+            return True
         used = self._request["memory"]
         shard = max(memory_of(each, used[each.name]) for each in self.plan.backup.snapshots)
         return bool(load_needs(shard) + self._request["own_servers"] * shard <= available_memory())
