@@ -48,9 +48,7 @@ ExecStart={LAUNCHER} {script} {command}{" routine" if command == "writes" else "
 ExecStopPost={LAUNCHER} {script} ended {command} %n
 TimeoutStartSec={time_limit_s(memory_bytes)}
 SyslogIdentifier=backup
-Nice=15
-IOSchedulingClass=idle
-"""
+{system.background_lines}"""
         timer = f"""\
 # Written by Redkeep.
 [Unit]

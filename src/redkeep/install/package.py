@@ -338,7 +338,9 @@ async def available_versions(
 ) -> tuple[tuple[str, ...], str]:
     """Returns the offered versions, the default one first, and the error of a repository that could not be read."""
     script = manager.versions_script(package, refresh=refresh, read_only=read_only)
-    output, error = await query_packages(job.host, job.facts, script)
+    output, error = await query_packages(
+        job.host, job.facts, script, is_background=refresh and job.is_unattended
+    )
     return manager.parse_offered(output), error
 
 

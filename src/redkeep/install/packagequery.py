@@ -7,6 +7,7 @@ import re
 from contextlib import nullcontext
 from weakref import WeakKeyDictionary
 
+from redkeep import hostscripts
 from redkeep.errors import CommandFailed
 from redkeep.hosts.base import Host
 from redkeep.install.urls import without_logins
@@ -15,6 +16,8 @@ from redkeep.messages.recognition import recognized
 from redkeep.model.topology import HostFacts
 
 _TIMEOUT_S = 300.0
+#: On a saturated host, work with a low priority takes fifty times as long.
+_BACKGROUND_TIMEOUT_S = 1800.0
 #: Lines in which apt, dnf or yum say that they could not read a repository, the most specific kind first.
 _REPOSITORY_ERRORS = (
     r"Status code: .*|Curl error .*|Failed to fetch .*|\S+: \[Errno .*|Could not retrieve mirrorlist .*",
@@ -34,15 +37,21 @@ _NONE_OFFERED = re.compile(r"No matching (Packages|Modules)|Unable to resolve ar
 _TURNS: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakKeyDictionary()
 
 
-async def query_packages(host: Host, facts: HostFacts, script: str) -> tuple[str, str]:
+async def query_packages(
+    host: Host, facts: HostFacts, script: str, *, is_background: bool = False
+) -> tuple[str, str]:
     """Returns the output, and why it might be incomplete or old.
 
     Hosts with nodes are asked one at a time, so that no query takes the memory of a primary and its replica at once.
     """
     turn = _TURNS.setdefault(asyncio.get_running_loop(), asyncio.Lock())
+    if is_background:
+        script = f"{hostscripts.script('lib/priority')}lower_priority\n{script}"
     try:
         async with turn if facts.started_folders else nullcontext():
-            result = await host.run(script, check=False, timeout=_TIMEOUT_S)
+            result = await host.run(
+                script, check=False, timeout=_BACKGROUND_TIMEOUT_S if is_background else _TIMEOUT_S
+            )
     except CommandFailed as failure:
         return "", failure.what
     printed = f"{result.stderr}\n{result.stdout}"

@@ -42,8 +42,8 @@ from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
-#: Long enough for a small host.
-_BUILD_TIMEOUT_S, _TESTS_TIMEOUT_S = 3600.0, 3 * 3600.0
+#: Long enough for a small and busy host, on which a build has a low priority.
+_BUILD_TIMEOUT_S, _TESTS_TIMEOUT_S = 3 * 3600.0, 3 * 3600.0
 
 #: Exit status of the build script -> message.
 _FAILURES = {

@@ -43,6 +43,7 @@ umask 077
 #include lib/marks.sh
 #include lib/httpproxy.sh
 #include lib/timedout.sh
+#include lib/priority.sh
 
 #include aof/layout.sh
 
@@ -98,7 +99,7 @@ case ${1-} in
     list | fetch | summaries | chains | appended | owners | announce | before_move | after_move | note_restore | refill | flushes) ;; # these are urgent
     *)
         if [[ ${4-} != restore && ${4-} != only-check ]]; then # a restore waits for its safety backup
-            renice -n 15 -p $$ >/dev/null 2>&1
+            lower_priority
             ionice -c 3 -p $$ 2>/dev/null
         fi
         ;;

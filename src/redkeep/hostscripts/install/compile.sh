@@ -8,6 +8,7 @@
 #include lib/programfolder.sh
 #include lib/placing.sh
 #include lib/expendable.sh
+#include lib/priority.sh
 set -eu
 export LC_ALL=C
 umask 022
@@ -29,8 +30,8 @@ cd "$work" # make returns to its first folder, and the build's user may not ente
 jobs=$(nproc 2>/dev/null || echo 1)
 # Only the server: the top Makefile of Redis 8.10 also builds modules, which need Rust and CMake.
 if [ -f "$source/src/Makefile" ]; then makefiles=$source/src; else makefiles=$source; fi
-# Servers may be running on this host, so the build gets a low priority.
-make_() { $as env HOME="$work" TMPDIR="$work" nice -n 10 make -C "$makefiles" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
+lower_priority
+make_() { $as env HOME="$work" TMPDIR="$work" make -C "$makefiles" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
 fail() { tail -n 200 "$log"; exit "$1"; }
 
 # If jemalloc is the reason for a failed build, build again with the C library's allocator.

@@ -17,6 +17,10 @@ _TMPFILES_WITH_DASH = 240
 _WITH_OOM_POLICY, _OOM_POLICY = 243, "OOMPolicy=continue\n"
 #: The first systemd that reads ``UTC`` in a timer's calendar (its NEWS, "Changes with 228").
 _WITH_UTC = 228
+#: RHEL 8, with systemd 239, takes real-time priority from all services once a unit has a processor weight.
+_WITH_WEIGHTS = 240
+#: Beside the default of 100. hostscripts/lib/priority.sh has it too.
+LOW_CPU_WEIGHT = 2
 #: The monotonic schedule of an older systemd is this much slower than its calendar, so it is usually never due.
 _FALLBACK_DELAY_S = 10
 
@@ -49,6 +53,18 @@ class HostSystem(Value):
             return f"{calendar} UTC"
         seconds = minutes * 60 + _FALLBACK_DELAY_S
         return f"{calendar}\nOnActiveSec={seconds}\nOnUnitActiveSec={seconds}"
+
+    @property
+    def background_lines(self) -> str:
+        """For a service that yields to the owner's programs.
+
+        Nice counts only within a control group, and a weight only among siblings. Containers, services and logins are in
+        different slices, so this service stands beside those.
+        """
+        weight = (
+            f"Slice=-.slice\nCPUWeight={LOW_CPU_WEIGHT}\n" if self.systemd_version >= _WITH_WEIGHTS else ""
+        )
+        return f"Nice=15\nIOSchedulingClass=idle\n{weight}"
 
     def scheduled_if_exists(self, path: str) -> str:
         """Returns the condition for the service of a ``schedule``.
