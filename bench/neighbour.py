@@ -64,7 +64,7 @@ def both_ways(hosts: Alerted, run: Run) -> dict[str, tuple[float, float]]:
     # The timer takes a snapshot if the store has none for this hour.
     anew = f"systemctl stop {BACKUP}; rm -rf /var/backups/redkeep/{NAME}/2* {BASE}/backup/done-*"
     ways: dict[str, tuple[str, Callable[[], object]]] = {
-        "timer": (anew, lambda: run(f"systemctl start {BACKUP}")),
+        "timer": (anew, lambda: run(f"systemctl start {BACKUP} || ! journalctl -u {BACKUP}")),
         "over SSH": ("true", lambda: hosts.site.run("backup", "now").ok()),
     }
     figures = {}
