@@ -182,10 +182,12 @@ def test_backups_by_sftp_go_only_to_the_host_whose_key_is_known(
         "a11", "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub"
     ).stdout
     lab.exec("a12", f"echo '{key.strip()}' >>/root/.ssh/authorized_keys")
-    site.run("backup", "now").error(1, "the backup store")
+    site.run("backup", "now").error(1, "the backup store", "no SSH session")
     lab.exec("a11", f"ssh -o StrictHostKeyChecking=accept-new {login} true")
     assert site.run("backup", "now", "--json").ok().json["verified"]
     assert "rdb.gz" in lab.exec("a12", "find /srv/copies -type f").stdout
+    site.apply()
+    assert not lab.exec("a12", "grep -r redkeep-backups /root/.ssh /var/lib/redkeep*", check=False).stdout
 
 
 def test_the_owner_stays_when_a_host_is_replaced(fresh_lab: LabFactory, tmp_path: Path) -> None:

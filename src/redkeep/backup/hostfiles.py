@@ -13,6 +13,7 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import script
 from redkeep.install import runtime
 from redkeep.model.files import RemoteFile
+from redkeep.model.sftpaddress import SftpAddress
 from redkeep.planning import budget
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import Layout
@@ -60,6 +61,8 @@ def settings_file(deployment: Session, state: State, host: str, owner: Owner, rc
     settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in backup_spec.keep}
     python = runtime.python_path(deployment.fleet.hosts[host], state.observed.facts[host])
     settings |= {"HOST": host, "PYTHON": python, "RCLONE": rclone}
+    if sftp := SftpAddress.parse(backup_spec.to):
+        settings["SFTP_KEY"] = sftp.key_folder
     text = settings_text(settings, remotes(backup_spec, deployment.spec.name))
     return RemoteFile(layout.backup_settings, text.encode(), 0o600)
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import csv
+import io
 import os
+import shlex
 import sys
 import tempfile
 import time
@@ -23,6 +26,7 @@ from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, read_catalog, warn_of_unreadable
 from redkeep.backup.store import remotes
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.local import LocalHost
 from redkeep.hostscripts import script as script_text
 from redkeep.install import rclone
@@ -31,6 +35,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
+from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.values import Value
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
@@ -184,11 +189,28 @@ async def _local_script(spec: Spec, file: Path, root: Path, emit: Emit) -> Scrip
             next=tr("mount the store there, or run the command on a computer that has it"),
         )
     program = await rclone.on_this_computer(lambda text: emit(Note(text)))
+    variables = remotes(section, spec.name)
+    if address := SftpAddress.parse(section.to):
+        variables["RCLONE_CONFIG_STORE_SSH"] = _owner_ssh(spec, file, address)
     files = {
         "bin/backup": script_text("backup"),
-        "backup/settings": settings_text({"BACKUP_KEY": key, "RCLONE": program}, remotes(section, spec.name)),
+        "backup/settings": settings_text({"BACKUP_KEY": key, "RCLONE": program}, variables),
     }
     for name, text in files.items():
         (root / name).parent.mkdir()
         (root / name).write_text(text, encoding="utf-8")
     return Script(LocalHost(sudo=False), ("bash", str(root / "bin/backup")))
+
+
+def _owner_ssh(spec: Spec, file: Path, address: SftpAddress) -> str:
+    """Returns the owner's login at the store, as rclone reads a command: like CSV, with spaces."""
+    from redkeep.hosts.sshconfig import Destination, own_config_options  # slow to import
+
+    member = address.among(spec.hosts)
+    destination = Destination.parse(member.ssh if member else address.login)
+    assert destination
+    keys = HostKeys.of(LocalState(file, spec.name).folder)
+    options = ["-o", "BatchMode=yes", "-o", "ConnectTimeout=10", *own_config_options(), *keys.ssh_options]
+    text = io.StringIO()
+    csv.writer(text, delimiter=" ").writerow(["ssh", *options, *shlex.split(destination.words)])
+    return text.getvalue().strip()

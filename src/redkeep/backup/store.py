@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.s3address import S3Address
+from redkeep.model.sftpaddress import SftpAddress
 
 
 def remotes(section: BackupSpec, deployment_name: str) -> dict[str, str]:
@@ -14,12 +15,11 @@ def remotes(section: BackupSpec, deployment_name: str) -> dict[str, str]:
     store_address, options = section.to, {}
     if store_address.startswith("/"):
         store, path = {"TYPE": "local"}, store_address
-    elif store_address.startswith("sftp:"):
-        address, _, path = store_address.removeprefix("sftp:").partition(":/")
-        login, _, port = address.partition(":")
-        # Use the system's ssh with root's key: unlike rclone's client, it refuses hosts that are not in known_hosts.
-        ssh = f"ssh -o BatchMode=yes -o ConnectTimeout=10 -p {port or 22} {login}"
-        store, path = {"TYPE": "sftp", "SSH": ssh, "SHELL_TYPE": "none"}, f"/{path}"
+    elif sftp := SftpAddress.parse(store_address):
+        # Use the system's ssh: unlike rclone's client, it refuses hosts that are not in known_hosts.
+        # On a host with a key of ``apply``, hostscripts/backup/sftp.sh replaces this command.
+        ssh = f"ssh -o BatchMode=yes -o ConnectTimeout=10 -p {sftp.port or 22} {sftp.account}"
+        store, path = {"TYPE": "sftp", "SSH": ssh, "SHELL_TYPE": "none"}, sftp.path
         # Each transfer and each checker is an SSH login. By default, sshd drops some once ten are in progress.
         options = {"STORE_LIMITS": "--transfers 2 --checkers 1"}
     else:

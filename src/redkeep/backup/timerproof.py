@@ -15,8 +15,8 @@ from redkeep.run.health.backuptimes import record_problem, record_verified
 from redkeep.run.session import Session
 from redkeep.usecases.apply.httpproxy import with_proxy_hint
 
-#: How rclone says that it cannot connect.
-NO_CONNECTION = "dial tcp|proxyconnect|Proxy Authentication"
+#: How rclone, and hostscripts/backup/sftp.sh, say that they do not get into the store.
+NO_CONNECTION = "dial tcp|proxyconnect|Proxy Authentication|no SSH session: |the SSH key may not use"
 
 
 def advice_for(error: RedkeepError, deployment: Session) -> str:

@@ -6,16 +6,26 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
+    from redkeep.model.events import Approve, Emit
     from redkeep.usecases.apply.services import Service
+    from redkeep.usecases.apply.survivingdata import Store
 
 
-def services_of(spec: Spec) -> list[Service]:
+def services_of(spec: Spec, approve: Approve, emit: Emit) -> tuple[list[Service], Store]:
     """The proxy and backups also without their keys, because their set-up removes them. A step removes the alerts."""
-    from redkeep.backup.setup import BACKUPS
+    from redkeep.backup import refill, setup
+    from redkeep.model.sftpaddress import SftpAddress
     from redkeep.usecases.apply.httpproxy import HTTP_PROXY
+    from redkeep.usecases.apply.survivingdata import Store
 
-    if not spec.hosts_alert:
-        return [HTTP_PROXY, BACKUPS]
-    from redkeep.alerts.setup import ALERTS
+    services, store = [HTTP_PROXY, setup.BACKUPS], Store(refill.look, refill.fetch, setup.renew_for_modules)
+    if spec.backup and (address := SftpAddress.parse(spec.backup.to)):
+        from redkeep.backup.sftp.service import SftpBackups
 
-    return [HTTP_PROXY, BACKUPS, ALERTS]
+        backups = SftpBackups(address, approve, emit)
+        services, store.prepare = [HTTP_PROXY, backups.service], backups.prepare
+    if spec.hosts_alert:
+        from redkeep.alerts.setup import ALERTS
+
+        services.append(ALERTS)
+    return services, store

@@ -103,6 +103,12 @@ async def resolve(destination: Destination, files: Sequence[Path] | None) -> Ssh
     return _settings(destination, keywords, expanded=False)
 
 
+def own_config_options() -> list[str]:
+    """Returns the options with which ``ssh`` reads the same configuration as ``resolve``."""
+    own = Path.home() / ".ssh/config"
+    return ["-F", str(own)] if not _home_is_usual() and os.access(own, os.R_OK) else []
+
+
 def _home_is_usual() -> bool:
     """Whether ``ssh`` would find ``~/.ssh/config``: it ignores HOME, and asks the user database."""
     try:

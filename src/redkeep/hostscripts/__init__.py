@@ -20,6 +20,7 @@
 - ``files/`` writes files, ``install/`` installs an engine, and ``setup/`` prepares a host for its nodes.
 - ``nodes/`` starts and stops nodes, ``removal/`` removes them, and ``takeover/`` replaces servers that were set up by hand.
 - ``backup/``, ``bench/``, ``drill/``, ``migrate/`` and ``rescue/`` belong to the commands of these names.
+- ``sftpstore/`` tries the login to a backup store over SFTP, and prepares its machine.
 - ``endpoint/`` reads, starts and removes the proxy on an application host.
 - ``jobs/`` starts, reads and stops the long work that Redkeep runs on a host.
 - ``firewall/`` reads the firewall of a host's owner, and opens and closes ports in it.

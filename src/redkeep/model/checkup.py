@@ -337,6 +337,8 @@ class BackupTimes(Value):
     is_recovering: bool = False
     #: whether the ``problem`` is that the store refuses the access key
     is_key_refused: bool = False
+    #: whether that key is the hosts' SSH key, which ``apply`` replaces
+    is_ssh_key: bool = False
 
     @property
     def snapshot_known(self) -> bool:

@@ -1,15 +1,19 @@
-"""Turns what a console shows for a bucket into a value of ``backup.to``. ``s3address.py`` reads that value."""
+"""Turns what a console shows for a bucket, or a login and a folder, into a value of ``backup.to``.
+
+``s3address.py`` and ``sftpaddress.py`` read that value.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from urllib.parse import urlsplit
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import validate_backup_location
 from redkeep.model.s3address import S3Address
+from redkeep.model.sftpaddress import sftp_location
 from redkeep.model.typedtext import pasted, plain
 
 #: Scheme of a cloud's own tools -> the endpoint of a region, and an example of a region.
@@ -34,20 +38,36 @@ _WEB_PAGE = re.compile(
     r"(^|\.)(console\.(aws\.amazon|cloud\.tencent|aliyun|huaweicloud|volcengine)\.com"
     r"|dash\.cloudflare\.com|r2\.dev|backblaze\.com|f\d+\.backblazeb2\.com)$"
 )
+_FOLDER = "/var/backups/redkeep"
 _EXAMPLE = tr("paste the bucket's address from the console, or write https://ENDPOINT/BUCKET")
 
 
-def backup_location(text: str, ask: Callable[[str], str]) -> str:
-    """Calls ``ask`` with a question for each part that the text lacks. Raises ``BadValue``, without any secret."""
+def backup_location(text: str, ask: Callable[[str], str], hosts: Collection[str] = ()) -> str:
+    """Calls ``ask`` with a question for each part that the text lacks. Raises ``BadValue``, without any secret.
+
+    ``hosts`` are the names of the deployment's hosts, which need no login.
+    """
     text = pasted(text)
     if text.startswith("/"):
         return validate_backup_location(text)
     text = re.sub(r"^arn:aws[\w-]*:s3:::", "s3://", plain(text))
     text = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), text)
-    if login := re.fullmatch(r"(?:sftp:(?://)?|(?=.*:/))([\w.-]+@[\w.-]+(?::\d+)?):?(/\S*)", text):
-        return validate_backup_location(f"sftp:{login[1]}:{login[2]}")
+    if location := sftp_location(text):
+        return validate_backup_location(location)
+    login = text.removeprefix("sftp:").removesuffix(":")
+    if login in hosts or re.fullmatch(r"[\w.-]+@[\w.-]+(:\d+)?", login):
+        text = f"sftp:{login}:" + pasted(
+            ask(tr("Folder on that machine (such as {example})", example=_FOLDER))
+        )
+        if sftp_location(text):
+            return validate_backup_location(text)
     if re.fullmatch(r"sftp:[^:]*", text):
         return validate_backup_location(text)  # its error shows the whole form
+    if re.fullmatch(r"(sftp:([\w.-]+@)?|[\w.-]+@)[\w.-]+(:\d+)?:[^:@]*", text):
+        raise BadValue(
+            tr("the folder must begin with /, and have no spaces"),
+            tr("write a path such as {example}", example=_FOLDER),
+        )
     scheme, _, rest = text.partition("://")
     if scheme in _CLOUDS and not re.search("[@?]", rest):
         has_endpoint = re.match(r"[^/]*(\.(com|cn|eu)|:\d+)(/|$)", rest) and (

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -65,6 +65,7 @@ async def destroy(
     approve: Approve,
     emit: Emit,
     leave_migration: Callable[[Session, State, Approve, Emit], Awaitable[None]],
+    leave_store: Callable[[Session, Sequence[str], bool], Awaitable[dict[str, list[str]]]],
     delete_data: bool = False,
 ) -> DestroyResult:
     """Destroys the deployment on all reachable hosts, and reports the others.
@@ -127,6 +128,7 @@ async def destroy(
             await leave_migration(deployment, state, approve, emit)
             if spec.backup:
                 await announce_destruction(deployment.fleet, hosts)
+            at_store = await leave_store(deployment, hosts, not unreached)
             for relay in relays_in_use(deployment):
                 await remove_relay(deployment, relay)
             # First the hosts that were off when they were removed: only the others' records identify them.
@@ -162,6 +164,7 @@ async def destroy(
             tr("destroyed on {hosts}; data {outcome}", hosts=", ".join(hosts), outcome=outcome)
         )
         left = {host: lines for host, lines in zip(hosts, stays, strict=True) if lines}
+        left |= {host: [*lines, *left.get(host, ())] for host, lines in at_store.items()}
         return DestroyResult(dict.fromkeys(cleaned, move_to), unreached, earlier, left)
 
 

@@ -38,6 +38,14 @@ STORES = {
     "sftp:u@nas:22:/srv": "sftp:u@nas:22:/srv",
     "sftp://u@nas/srv": "sftp:u@nas:/srv",
     "u@nas:/srv": "sftp:u@nas:/srv",
+    "root@nas:2222:/srv/": "sftp:root@nas:2222:/srv",
+    "ssh://root@nas:2222/srv": "sftp:root@nas:2222:/srv",
+    "nas:/srv": "sftp:nas:/srv",
+    "sftp:w:/var/backups": "sftp:w:/var/backups",
+    "root@203.0.113.9|/srv": "sftp:root@203.0.113.9:/srv",
+    "root@nas:2222|/srv": "sftp:root@nas:2222:/srv",
+    "w|/srv": "sftp:w:/srv",
+    "sftp:w|/srv": "sftp:w:/srv",
     "/mnt/备份（一）/": "/mnt/备份（一）",
 }
 
@@ -45,7 +53,9 @@ STORES = {
 @pytest.mark.parametrize("typed", STORES)
 def test_store(typed):
     first, *answers = typed.split("|")
-    assert backup_location(first, lambda _: answers.pop(0)).removeprefix("s3:https://") == STORES[typed]
+    assert (
+        backup_location(first, lambda _: answers.pop(0), ["w"]).removeprefix("s3:https://") == STORES[typed]
+    )
     assert not answers
 
 
@@ -62,6 +72,9 @@ def test_store(typed):
         "ftp://nas/b",
         "http://[",
         "sftp:nas",
+        "root@nas:backups",
+        "root@nas",
+        "sftp://u:hidden@nas/srv",
         "cos://b",
         "s3.example",
     ],

@@ -214,7 +214,13 @@ async def test_destroy_deletes_only_its_own_data_on_request(delete, own_id, chan
         monkeypatch.setattr(destroy, name, Mock(return_value=result))
     options = {"delete_data": True} if delete else {}
     work = destroy.destroy(
-        deployment.spec, "f", approve=world.approve, emit=ignore, leave_migration=AsyncMock(), **options
+        deployment.spec,
+        "f",
+        approve=world.approve,
+        emit=ignore,
+        leave_migration=AsyncMock(),
+        leave_store=AsyncMock(return_value={}),
+        **options,
     )
     await world.check(work, expected)
 

@@ -56,12 +56,11 @@ def apply(
 
     async def apply_and_resume(approve: Approve, emit: Emit) -> ApplyResult:
         sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply.command")
-        from redkeep.backup import refill, setup
         from redkeep.cli.secretprompts import ask_for
         from redkeep.usecases.apply.command import ApplyOptions
         from redkeep.usecases.apply.command import apply as use_case
-        from redkeep.usecases.apply.survivingdata import Store
 
+        services, store = services_of(spec, approve, emit)
         applied = await use_case(
             spec,
             file,
@@ -69,9 +68,9 @@ def apply(
             approve=approve,
             emit=emit,
             show=lambda planned: err(plan_text(planned, asked_next=asks), PLAN_COLOURS),
-            services=services_of(spec),
+            services=services,
             ask=ask_for if at_terminal else None,
-            store=Store(refill.look, refill.fetch, setup.renew_for_modules),
+            store=store,
         )
         is_new_store = any(outcome.is_new and outcome.is_unused for outcome in applied.outcomes)
         if at_terminal and is_new_store and not next_migration(spec, file):

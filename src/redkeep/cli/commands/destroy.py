@@ -32,13 +32,20 @@ def destroy(
     Folders that were kept earlier are listed, and never deleted.
     """
     spec = load_spec(file)
+    from redkeep.backup.sftp.leaving import leave_store
     from redkeep.migrate.destroying import leave_migration
     from redkeep.model.finding import by_key, listed
     from redkeep.usecases.destroy import destroy as use_case
 
     result = run(
         lambda approve, emit: use_case(
-            spec, file, approve=approve, emit=emit, leave_migration=leave_migration, delete_data=delete_data
+            spec,
+            file,
+            approve=approve,
+            emit=emit,
+            leave_migration=leave_migration,
+            leave_store=leave_store,
+            delete_data=delete_data,
         ),
         yes=yes,
     )

@@ -22,6 +22,7 @@ from redkeep.model.finding import by_key, listed
 from redkeep.model.transfer import copied_line
 
 if TYPE_CHECKING:
+    from redkeep.model.events import Approve, Emit
     from redkeep.model.plan import Step
     from redkeep.model.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
@@ -45,22 +46,15 @@ def plan(
     there is a plan. With --check, it is also 1 if a server does not answer, because its plan is unknown.
     """
     spec, takeover_password = load_for_apply(file)
-    from redkeep.backup import refill
     from redkeep.usecases.apply.plan import plan as use_case
-    from redkeep.usecases.apply.survivingdata import Store
 
-    store = Store(refill.look, refill.fetch)
-    result = run(
-        lambda approve, emit: use_case(
-            spec,
-            file,
-            approve=approve,
-            adopt=takeover_password,
-            store=store,
-            services=services_of(spec),
-            exact=check,
+    async def make_plan(approve: Approve, emit: Emit) -> PlanReport:
+        services, store = services_of(spec, approve, emit)
+        return await use_case(
+            spec, file, approve=approve, adopt=takeover_password, store=store, services=services, exact=check
         )
-    )
+
+    result = run(make_plan)
     text = partial(plan_text, before_question=False, everything=everything)
     show(result, json, text, PLAN_COLOURS)
     if result.blocked or not check:

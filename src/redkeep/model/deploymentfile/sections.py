@@ -18,6 +18,7 @@ from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
 from redkeep.model.risks import RISK_NAMES
 from redkeep.model.s3address import S3Address
+from redkeep.model.sftpaddress import SFTP_LOCATION, sftp_location
 from redkeep.model.sizes import parse_duration, parse_size
 from redkeep.model.timing import DETECTION_MS
 
@@ -257,10 +258,10 @@ class Suppression(SpecModel):
     because: StrictStr = Field(min_length=1, description="Why you accept the finding.")
 
 
-#: A backup location: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, sftp:USER@HOST:PORT:/PATH, or /PATH.
+#: A backup location: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:[USER@]HOST[:PORT]:/PATH, or /PATH.
 _BACKUP_LOCATION = re.compile(
     r"s3:https?://[^/\s?#@\[\]]+(/[^\s?#]*)?|s3:https?://\[[\da-fA-F:.]+\](:\d+)?/[^\s?#]*|"
-    r"sftp:[\w][\w.-]*@[\w][\w.-]*(:\d{1,5})?:/\S*|/.*",
+    rf"{SFTP_LOCATION.pattern}|/.*",
     re.ASCII,
 )
 
@@ -271,6 +272,10 @@ def validate_backup_location(value: str) -> str:
     with suppress(ValueError):
         if _BACKUP_LOCATION.fullmatch(value) and (value[:3] != "s3:" or S3Address.parse(value[3:]).path):
             return value.rstrip("/") or "/"
+    if meant := sftp_location(value):
+        raise BadValue(
+            tr("not a valid backup location: {value}", value=shorten(value)), tr("write {value}", value=meant)
+        )
     raise BadValue(
         tr("not a valid backup location: {value}", value=shorten(value)),
         tr(
@@ -311,7 +316,8 @@ class BackupSpec(SpecModel):
 
     to: Annotated[StrictStr, AfterValidator(validate_backup_location)] = Field(
         description="s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
-        "hosts share."
+        "hosts share. USER@HOST is your SSH login, an SSH alias, or the name of a host in this file; apply installs a "
+        "key for the hosts there."
     )
     every: Annotated[int, BeforeValidator(_parse_interval, json_schema_input_type=str)] | None = Field(
         default=None,

@@ -54,7 +54,7 @@ def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) 
         "backups",
         tr("no snapshot is overdue"),
         "backup-overdue",
-        Advice(_NEW_KEYS, Run("apply")) if times.is_key_refused else Advice(_TAKE_ONE, Run("backup now")),
+        _new_keys(times) if times.is_key_refused else Advice(_TAKE_ONE, Run("backup now")),
         answer="no" if times.snapshot_known else "unknown",
     )
     yield Condition.unless(
@@ -105,10 +105,14 @@ def where_to_look(times: BackupTimes, name: str) -> Advice:
     if times.node_ahead:
         return _restart(times.node_ahead)
     if times.is_key_refused:
-        return Advice(_NEW_KEYS, Run("apply"))
+        return _new_keys(times)
     if times.journal:
         return Advice(tr("To see why, on the hosts"), Command(f"journalctl -u 'redkeep-{name}-backup*'"))
     return Advice(tr("Without systemd, use cron. To see its two lines"), Run("explain", "backup-overdue"))
+
+
+def _new_keys(times: BackupTimes) -> Advice:
+    return Advice(tr("Let the hosts into the store again") if times.is_ssh_key else _NEW_KEYS, Run("apply"))
 
 
 def _restart(node_ahead: str) -> Advice:
@@ -122,7 +126,7 @@ def last_backup_condition(times: BackupTimes) -> Condition:
     fact = times.problem and tr("the last backup failed on {problem}", problem=times.problem)
     advice = _restart(times.node_ahead) if times.node_ahead else Advice(_TAKE_ONE, Run("backup now"))
     if times.is_key_refused:
-        advice = Advice(_NEW_KEYS, Run("apply"))
+        advice = _new_keys(times)
     elif times.is_recovering:
         advice = Advice(tr("That server needs no further restart. Backups recover within a few minutes"))
     condition = Condition.unless(fact, "backups", tr("the last backup succeeded"), "backup-failed", advice)

@@ -82,6 +82,9 @@ def _purposes(deployment: Session, state: State, name: str) -> list[str]:
         "the servers' own user": has_user,
         "creating the servers' user": has_user and not facts.identity,
         "backups": spec.backup,
+        "backups by SFTP": spec.backup
+        and spec.backup.to.startswith("sftp:")
+        and any(node.host == name for node in state.desired.servers),
         "backups with TLS": spec.backup
         and (state.tls.on or state.tls.goal)
         and (spec.mode == "sentinel" or (engine.flavor == "valkey" and engine.version.major >= 9)),

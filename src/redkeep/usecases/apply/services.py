@@ -46,6 +46,15 @@ class Outcome(Value):
     rerouted: frozenset[str] = frozenset()
 
 
+class Review(Value):
+    """What ``plan`` says about a service."""
+
+    findings: tuple[Finding, ...] = ()
+    notes: tuple[str, ...] = ()
+    #: what ``set_up`` would change, in a line each
+    pending: tuple[str, ...] = ()
+
+
 class Service(Value):
     #: returns the secrets that neither this process nor the hosts have
     missing: Callable[[Session, State], Awaitable[list[Secret]]]
@@ -58,6 +67,8 @@ class Service(Value):
     is_route: bool = False
     #: For a new deployment: copies what ``set_up`` will need. That tries again, and reports any error.
     copy_programs: Callable[[Session, State, Emit], Awaitable[None]] | None = None
+    #: For ``plan``: tests what the service needs outside the hosts. It changes nothing.
+    review: Callable[[Session, State], Awaitable[Review]] | None = None
 
 
 #: Returns an empty string if the user skips the question.
