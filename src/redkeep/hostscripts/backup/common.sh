@@ -85,6 +85,7 @@ optional_record() {
 }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() {
+    if sftp_error; then return; fi
     sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log" |
         sed 's/.*\(PublicEndpointForbidden\).*/\1: in backup.to, use the endpoint oss-REGION-internal.aliyuncs.com/'
 }

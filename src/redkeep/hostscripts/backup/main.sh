@@ -48,6 +48,7 @@ umask 077
 #include aof/layout.sh
 
 #include backup/common.sh
+#include backup/sftp.sh
 #include backup/modules.sh
 #include backup/running.sh
 #include backup/memoryguard.sh
@@ -111,6 +112,7 @@ TEMP=$(mktemp -d) || exit
 SERVER_PID='' WORK='' STAGE='' UNFINISHED=''
 trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP" "$BASE/backup/running-$$" "$BASE/backup/loading-$$"-*' EXIT
 trap 'exit 130' HUP INT TERM
+use_sftp_key
 
 case ${1-} in # a copy of a host stores nothing (gate/address.sh)
     due | writes) ! run_as_service grep -qsx address "$BASE"/*/data/gate.waits || exit 0 ;;

@@ -30,6 +30,8 @@ _SCHEDULER_SILENCE_S = 900
 _WRONG_TIMESTAMPS = re.compile(r"the clock of \S+ was ahead; (\S+) writes (?:wrong timestamps|(a new base)) ")
 #: What ``store_failed`` in ``backup/common.sh`` records.
 _REFUSED_KEY = re.compile(r"the backup store refuses the access key")
+#: The errors of hostscripts/backup/sftp.sh that ``apply`` ends.
+_REFUSED_SSH_KEY = re.compile(r"redkeep apply (installs|repairs)")
 
 
 def store_id(address: str, key: str) -> str:
@@ -92,6 +94,8 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     problems = [f"{host}: " + recognized(problem) for host, problem in recorded.items()]
     first_problem = next(iter(recorded.values()), "")
     ahead, is_key_refused = _WRONG_TIMESTAMPS.match(first_problem), bool(_REFUSED_KEY.search(first_problem))
+    is_ssh_key = bool(_REFUSED_SSH_KEY.search(first_problem))
+    is_key_refused |= is_ssh_key
     has_restarted = False
     if ahead:  # the record stays until the timer's next run
         host, key = next(iter(recorded)), f"ahead-{ahead[1].rpartition(':')[2]}"
@@ -107,7 +111,11 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
     running = tuple(filter(None, map(RunningBackup.read, lines)))
     if settings.every is None:
         return BackupTimes(
-            0, problem=problems[0] if problems else "", running=running, is_key_refused=is_key_refused
+            0,
+            problem=problems[0] if problems else "",
+            running=running,
+            is_key_refused=is_key_refused,
+            is_ssh_key=is_ssh_key,
         )
     # The file "writes" has the time of the last run without a failure, and perhaps that of the oldest unverified write.
     runs = times_in("writes")
@@ -145,6 +153,7 @@ async def backup_times(deployment: Session, state: State) -> BackupTimes | None:
         node_ahead=ahead[1] if ahead and not has_restarted else "",
         is_recovering=has_restarted,
         is_key_refused=is_key_refused,
+        is_ssh_key=is_ssh_key,
         scheduled_since=since and max(since, latest("store-changed")),
         unreadable=tuple(sorted(hosts.keys() - states.keys())),
         other_store=tuple(other_store) if not deployment.edit.waits else (),

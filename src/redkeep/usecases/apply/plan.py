@@ -263,6 +263,11 @@ async def plan(
         if not report.pending:
             pending = [line for service in services for line in await service.outdated(deployment, state)]
             report = replace(report, pending=tuple(pending))
+        for review in [await service.review(deployment, state) for service in services if service.review]:
+            problems += review.findings
+            report = replace(
+                report, notes=report.notes + review.notes, pending=report.pending + review.pending
+            )
         return replace(report, problems=tuple(problems), data=data)
 
 
