@@ -44,6 +44,8 @@ from redkeep.model.topology import HostFacts
 
 #: Long enough for a small and busy host, on which a build has a low priority.
 _BUILD_TIMEOUT_S, _TESTS_TIMEOUT_S = 3 * 3600.0, 3 * 3600.0
+#: A host with less memory, such as a witness, builds only if no other one can.
+_BUILD_BYTES = 400 << 20
 
 #: Exit status of the build script -> message.
 _FAILURES = {
@@ -150,11 +152,14 @@ def _kind(facts: HostFacts) -> tuple[str, ...]:
 
 
 def _same_kind(job: Installation) -> list[Installation]:
-    """Returns the job for each host of this kind. Hosts that have a compiler come first."""
+    """Returns the job for each host of this kind. Hosts that have a compiler come first, and small ones last."""
     jobs = [
         replace(job, host=host, facts=facts) for host, facts in job.peers if _kind(facts) == _kind(job.facts)
     ]
-    return sorted(jobs or [job], key=lambda other: not {"cc", "gcc"} & other.facts.tools)
+    return sorted(
+        jobs or [job],
+        key=lambda other: (0 < other.facts.memory < _BUILD_BYTES, not {"cc", "gcc"} & other.facts.tools),
+    )
 
 
 async def _with_build(jobs: list[Installation]) -> tuple[Host, Installed] | None:
