@@ -24,6 +24,8 @@ from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 
 HOSTS = ("a11", "a12", "a13")
 COLUMNS = ("first apply, s", "sent, MB", "unchanged apply, s", "status, s")
+#: What a host's disk has given to rclone and Python, with what Python has compiled.
+DISK = "du -scB1 /opt/redkeep/rclone-* /opt/redkeep/python-* 2>/dev/null | tail -n 1"
 
 
 def readme_example(*, services: bool) -> str:
@@ -35,7 +37,7 @@ def readme_example(*, services: bool) -> str:
 
 
 def measure(rtt: float, again: int, *, services: bool) -> tuple[float, ...]:
-    """Returns the figures of ``COLUMNS``."""
+    """Returns the figures of ``COLUMNS``, and the MB of ``DISK``."""
     with (
         tempfile.TemporaryDirectory() as folder,
         Lab(HOSTS) as lab,
@@ -61,7 +63,9 @@ def measure(rtt: float, again: int, *, services: bool) -> tuple[float, ...]:
         first, sent = seconds("apply", "--yes"), sent_over_ssh()
         assert len(hosts.news()) == len(HOSTS) * services
         unchanged = statistics.median(seconds("apply", "--yes") for _ in range(again))
-        return first, sent / 1e6, unchanged, statistics.median(seconds("status") for _ in range(again))
+        status = statistics.median(seconds("status") for _ in range(again))
+        disk = max(int(lab.exec(host, DISK).stdout.split()[0]) for host in HOSTS)
+        return first, sent / 1e6, unchanged, status, disk / 1e6
 
 
 def main() -> None:
@@ -81,6 +85,7 @@ def main() -> None:
     for number, column in enumerate(COLUMNS):
         full, bare = (statistics.median(each[side][number] for each in rounds) for side in (0, 1))
         print(f"{column:20}{full:12.1f}{bare:9.1f}{full / bare:7.2f}")
+    print(f"rclone and Python on a host's disk: {max(each[0][-1] for each in rounds):.1f} MB")
     print(f"load of the machine: {os.getloadavg()[0]:.1f}, {os.cpu_count()} cores")
 
 

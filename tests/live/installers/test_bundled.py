@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 from dataclasses import replace
@@ -14,6 +15,7 @@ import pytest
 
 from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.local import LocalHost
+from redkeep.hostscripts import script
 from redkeep.install import condaforge, downloads, installers
 from redkeep.install.condaforge import xz
 from redkeep.install.installation import identify_server
@@ -171,3 +173,53 @@ async def test_a_copy_deletes_only_what_killed_copies_of_its_program_have_left(h
         (base / name / "bin").mkdir(parents=True)
     await unpack(host, archive, str(base / "a-1"))
     assert {path.name for path in base.iterdir()} == {"a-1", ".a-1.2.0a1b2c3d", "a-0"}
+
+
+def allocated(folder: Path) -> int:
+    return sum(path.lstat().st_blocks * 512 for path in folder.rglob("*"))
+
+
+@pytest.mark.parametrize("compression", ["xz", "gz"])
+async def test_the_zeros_in_rclone_and_python_take_no_disk(host, tmp_path, compression):
+    for name in ("rclone", "python"):
+        program = next(p for p in condaforge.pinned("x86_64") if p.name == name)
+        cached, target = await condaforge.fetch(program, print), tmp_path / program.folder
+        archive = xz.packed(cached) if compression == "xz" else cached / "packed.tar.gz"
+        await unpack(host, archive, str(target), compression)
+        await host.run(f"cd {target} && sha256sum --status -c .sha256 && bin/{name} --version")
+    assert allocated(tmp_path) < 128e6
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("cp", "has_holes"),
+    [
+        ("", True),
+        ("exit 1", False),
+        ('/bin/cp "$@"; for last; do :; done; echo other >"$last/bin/rclone"', False),
+    ],
+    ids=["works", "refuses", "damages"],
+)
+async def test_programs_of_an_earlier_release_get_holes_with_new_code(
+    host, tmp_path, monkeypatch, cp, has_holes
+):
+    content, base, tools = b"code" + bytes(4 << 20), tmp_path / "opt", tmp_path / "tools"
+    (program := base / "rclone-1/bin/rclone").parent.mkdir(parents=True)
+    program.write_bytes(content)
+    program.chmod(0o755)
+    await host.run(
+        f"{script('lib/placing')}\nset -e; mv {base}/rclone-1 {base}/.new; place {base}/.new {base}/rclone-1"
+    )
+    before = program.stat()
+    if cp:
+        tools.mkdir()
+        (tools / "cp").write_text(f"#!/bin/sh\n{cp}\n")
+        (tools / "cp").chmod(0o755)
+        monkeypatch.setenv("PATH", f"{tools}:{os.environ['PATH']}")
+    code = await host.run(f"tar -czf - -C {base}/rclone-1 bin")
+    await unpack(host, code.output, str(base / "code-1"))
+    after = program.stat()
+    assert (program.read_bytes(), after.st_mode, after.st_mtime) == (content, before.st_mode, before.st_mtime)
+    assert (allocated(base / "rclone-1") < 1 << 20) == has_holes
+    assert await is_whole(host, str(base / "rclone-1"), str(base / "code-1"))
+    assert sorted(os.listdir(base / "code-1")) == [".sha256", ".sizes", "bin"]

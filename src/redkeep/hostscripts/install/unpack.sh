@@ -1,6 +1,7 @@
 #!/bin/sh
 # Extracts the archive "packed" in the folder STAGING, and renames that folder to TARGET unless TARGET is whole.
 # FORMAT is gz or xz. unpacking.py has tested that the host can read xz in one of these two ways.
+#include lib/holes.sh
 #include lib/placing.sh
 unxz() {
     if command -v xz >/dev/null; then
@@ -20,4 +21,12 @@ else
     tar -xzpf packed --no-same-owner
 fi
 rm packed
+case ${TARGET##*/} in
+    python-* | rclone-*) make_holes "$STAGING" "$STAGING/.sparse" || true ;;
+    code-*) # a new release of Redkeep: an earlier one has placed these without holes
+        for earlier in "${TARGET%/*}"/python-* "${TARGET%/*}"/rclone-*; do
+            if [ -d "$earlier" ]; then make_holes "$earlier" "$STAGING/.sparse" || true; fi
+        done
+        ;;
+esac
 place "$STAGING" "$TARGET"
