@@ -15,6 +15,7 @@ from redkeep.errors import EngineError, RedkeepError
 from redkeep.messages import tr
 
 MEMINFO = Path("/proc/meminfo")
+SWAPPINESS = Path("/proc/sys/vm/swappiness")
 LEAST_BYTES = 64 << 20
 _POLL_SECONDS = 0.1
 _UNLIMITED = 1 << 46
@@ -27,7 +28,16 @@ def available_memory(*, with_swap: bool = False) -> int:
         return _UNLIMITED
     if "MemAvailable" not in sizes:
         return _UNLIMITED
-    return (int(sizes["MemAvailable"]) + with_swap * int(sizes.get("SwapFree", 0))) << 10
+    swap = int(sizes.get("SwapFree", 0)) if with_swap and _swaps_in_time() else 0
+    return (int(sizes["MemAvailable"]) + swap) << 10
+
+
+def _swaps_in_time() -> bool:
+    """The same rule as in ``read_free`` of memoryguard.sh."""
+    try:
+        return int(SWAPPINESS.read_text(encoding="ascii")) > 0
+    except (OSError, ValueError):
+        return False
 
 
 @contextlib.contextmanager

@@ -11,12 +11,17 @@ RCLONE_MIB=48
 NO_MEMORY=6 # _NO_MEMORY in reading.py
 
 # read_free: sets VALUE to the free MiB, or fails. It reads without a process, which might need memory itself.
+# With a swappiness of 0, the kernel swaps only when it has dropped almost all code (sysctl/vm.rst), so swap does not count.
 read_free() {
-    local name size free=0 is_known=
+    local name size free=0 is_known='' swappiness=
+    { read -r swappiness <"${SWAPPINESS:-/proc/sys/vm/swappiness}"; } 2>/dev/null
     while read -r name size _; do
         case $name in
             MemAvailable:) free=$((free + size)) is_known=yes ;;
-            SwapFree:) free=$((free + size)) && break ;;
+            SwapFree:)
+                if [ "${swappiness:-0}" != 0 ]; then free=$((free + size)); fi
+                break
+                ;;
         esac
     done <"${MEMINFO:-/proc/meminfo}"
     VALUE=$((free >> 10))
