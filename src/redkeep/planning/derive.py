@@ -101,7 +101,7 @@ def derive(spec: Spec, request: Request, credentials: Credentials, seen: Observa
         common_logins=common_logins(desired, observed),
         unmanaged_users=users_to_keep(desired.all_nodes, outlined.hosts, seen.nodes),
         running_maxmemory=running_limit(spec, observed),
-        held_maxmemory=limit_until_spread(spec, outlined.membership.placement, observed),
+        held_maxmemory=request.maxmemory or limit_until_spread(spec, outlined.membership.placement, observed),
         series=wanted_series(seen, observed, outlined.engine),
     )
     desired = with_proxies(

@@ -35,5 +35,7 @@ class Request(Value):
     tries_settings: bool = False
     #: false to close the firewalls to the other deployment of a migration
     admits_partner: bool = True
+    #: for judging health: the limit that ``maxmemory: auto`` stands for (``health/keptlimit.py``); 0 to compute it
+    maxmemory: int = 0
     #: host -> the new reserve for its other programs, which the operator has accepted (``memoryreserve.py``)
     reserves: Mapping[str, int] = field(default_factory=dict)

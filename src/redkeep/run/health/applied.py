@@ -8,7 +8,8 @@ from redkeep.errors import EngineError, UsageError
 from redkeep.model.deploymentfile.keyvalues import spec_of
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.derive import State
-from redkeep.run.observing import current_state
+from redkeep.planning.health.keptlimit import harmless_limit
+from redkeep.run.observing import current_state, derived
 from redkeep.run.session import Session
 from redkeep.state import appliedfile
 from redkeep.state.secrets.keyring import Keyring
@@ -17,10 +18,12 @@ from redkeep.state.secrets.keyring import Keyring
 async def as_applied(session: Session, state: State) -> tuple[Session, State]:
     """Returns a session for the file that was applied last, and its state. It uses the connections of ``session``.
 
-    Returns the arguments if no edit waits, or if the hosts' record does not tell that file. ``is_comparable`` tells
+    Returns ``session`` if no edit waits, or if the hosts' record does not tell that file. ``is_comparable`` tells
     these two apart.
     """
-    spec = _applied_spec(session) if session.edit.waits else None
+    if not session.edit.waits:
+        return session, _with_applied_limit(session, state)
+    spec = _applied_spec(session)
     secrets = session.local_state.load_secrets() if spec else None
     if spec is None or secrets is None:
         return session, state
@@ -34,9 +37,14 @@ async def as_applied(session: Session, state: State) -> tuple[Session, State]:
         written=None,
     )
     try:
-        return applied, await current_state(applied)
+        return applied, _with_applied_limit(applied, await current_state(applied))
     except (UsageError, EngineError):  # for example, the applied source archive is not on this computer
         return session, state
+
+
+def _with_applied_limit(session: Session, state: State) -> State:
+    limit = harmless_limit(session.spec, state.placement, state.observed)
+    return derived(session, replace(state.request, maxmemory=limit), state.observation) if limit else state
 
 
 def is_comparable(session: Session) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RedkeepError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.behind import hosts_behind
 from redkeep.model.checkup import BackupTimes, MigrationStatus
@@ -38,6 +38,7 @@ from redkeep.planning.health.cuts import with_cut
 from redkeep.planning.health.data import at_rest_conditions, data_conditions, foreign_replica_conditions
 from redkeep.planning.health.drift import counted, drift_fact
 from redkeep.planning.health.hosts import backup_setup_condition, host_conditions, open_port_conditions
+from redkeep.planning.health.keptlimit import outgrown_share
 from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.machines import machine_conditions
 from redkeep.planning.health.modules import module_conditions
@@ -302,6 +303,8 @@ def _change_conditions(
     else:
         # apply would also carry out the edit that waits, or refuse it.
         command = Run("plan" if deployment.hides_edit else "apply")
+        if pending and (outgrown := outgrown_share(deployment.spec, state.placement, observed)):
+            pending = joined("; ", [outgrown, pending])
         yield Condition.unless(pending, "deployment", title, "drift", Advice("", command))
 
 
