@@ -9,6 +9,7 @@ import math
 import re
 import shlex
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any
@@ -112,25 +113,33 @@ class Script(Value):
         return Pending()
 
 
-async def read_catalog(script: Script, me: Owner, *, needs_chains: bool = False) -> Catalog:
-    """Reads backups, chains and owners. With ``needs_chains``, raises an error if a chain's receipt is unreadable."""
+async def _listings(script: Script) -> Sequence[str]:
+    """Returns the outputs of ``list``, ``chains`` and ``owners``."""
 
-    async def read_owners() -> str:
+    async def if_known(command: str) -> str | None:
         try:
-            return await script.run("owners")
+            return await script.run(command)
         except RedkeepError as error:
             if not error.what.startswith("usage:"):  # the script of an earlier release has no such command
                 raise
-            return ""
+            return None
 
-    listing = asyncio.create_task(script.json("list"))
-    chain_files, owners = asyncio.create_task(script.run("chains")), asyncio.create_task(read_owners())
-    raise_first_error(await asyncio.gather(listing, chain_files, owners, return_exceptions=True))
-    documents, records = listing.result(), parse_owners(owners.result())
+    if (output := await if_known("catalog")) is not None:
+        return re.split(r"\n== (?:list|chains|owners)\n", output, maxsplit=3)[1:]
+    calls = script.run("list"), script.run("chains"), if_known("owners")
+    outputs = await asyncio.gather(*calls, return_exceptions=True)
+    raise_first_error(outputs)
+    return [str(each or "") for each in outputs]
+
+
+async def read_catalog(script: Script, me: Owner, *, needs_chains: bool = False) -> Catalog:
+    """Reads backups, chains and owners. With ``needs_chains``, raises an error if a chain's receipt is unreadable."""
+    listing, chain_files, owners = await _listings(script)
+    documents, records = [json.loads(line) for line in listing.splitlines()], parse_owners(owners)
     errors = unreadable_backups(documents)
     chains: list[Chain] = []
     try:
-        chains = parse_chains(chain_files.result())
+        chains = parse_chains(chain_files)
     except RefusedError as error:
         if needs_chains:
             raise

@@ -160,14 +160,21 @@ async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | N
 
 
 async def _try_store(
-    deployment: Session, state: State, reading: Awaitable[Catalog], owner: Owner, emit: Emit
+    deployment: Session, state: State, read: Awaitable[Catalog], owner: Owner, emit: Emit
 ) -> dict[str, RedkeepError]:
     """Warns of what the store holds. Each host stores the owner's record, because after a failover any may have to.
 
-    ``reading`` runs on the first host. Returns host -> its error.
+    ``read`` runs on the first host. Returns host -> its error.
     """
     section, names = applied_settings(deployment), server_hosts(state)
-    failures = {}
+    failures, reading = {}, asyncio.ensure_future(read)
+
+    def is_newest() -> bool:
+        """Whether ``reading`` has shown that a host need not read the store's record before it replaces it."""
+        if not reading.done() or reading.cancelled() or reading.exception():
+            return False
+        own = [record for record in reading.result().records if record.installation == owner.installation]
+        return bool(own) and max(own[0].claimed, own[0].restored) <= max(owner.claimed, owner.restored)
 
     async def try_from(name: str, earlier: list[asyncio.Task[None]]) -> None:
         script = as_timer(deployment, name)
@@ -181,7 +188,7 @@ async def _try_store(
                 await script.run("owners")  # so the hosts find an unreachable store at the same time
             if earlier:
                 await asyncio.wait(earlier)
-            await script.run("announce")
+            await script.run("announce", *(("false", "newest") if is_newest() else ()))
         except RedkeepError as error:
             failures[name] = error
 

@@ -40,7 +40,7 @@ ended() {
 }
 
 # obscured_key COMMAND: prints BACKUP_KEY in the form that rclone wants. A start of rclone is the largest part of a timer's
-# processor time, so the timers keep the result in backup/obscured, after the key that it belongs to.
+# processor time, so commands that write keep the result in backup/obscured, after the key that it belongs to.
 obscured_key() {
     local file=$BASE/backup/obscured key obscured
     if [ -e "$file" ] && { IFS= read -r key && read -r obscured; } <"$file" && [ "$key" = "$BACKUP_KEY" ]; then
@@ -48,7 +48,7 @@ obscured_key() {
         return
     fi
     obscured=$(printf '%s' "$BACKUP_KEY" | RCLONE_CONFIG=/dev/null "$RCLONE" obscure -) || return
-    if [ "$1" = due ] || [ "$1" = writes ]; then
+    if [[ $1 = @(due|writes|announce) ]]; then
         replace_record "$file" "$BACKUP_KEY"$'\n'"$obscured"
     fi
     echo "$obscured"

@@ -28,3 +28,23 @@ list() {
     sed -n 's/^\([0-9-]*\)\/\([A-Za-z0-9_.-]*\)\.rdb\.gz$/{"id": "\1", "name": "\2", "proved": "", "keys": null}/p' "$TEMP/cut" ||
         list_failed
 }
+
+# catalog: runs list, chains and owners at the same time, and prints each output after a line such as "== list".
+catalog() {
+    local part status failed=0
+    local -A processes=()
+    for part in list chains owners; do
+        mkdir "$TEMP/$part" || list_failed
+        (TEMP=$TEMP/$part && "$part") >"$TEMP/$part.out" 2>"$TEMP/$part.log" &
+        processes[$part]=$!
+    done
+    for part in list chains owners; do
+        wait "${processes[$part]}"
+        status=$?
+        if [ $failed != 0 ]; then continue; fi
+        failed=$status
+        cat "$TEMP/$part.log" >&2
+        if [ $status = 0 ]; then { printf '\n== %s\n' "$part" && cat "$TEMP/$part.out"; } || list_failed; fi
+    done
+    return $failed
+}

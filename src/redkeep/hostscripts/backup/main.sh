@@ -9,6 +9,7 @@
 #                                     now (manual), or restore (the keys that a restore is going to replace)
 # backup prove ID NAME                verifies a stored snapshot with the engine's checker, and loads it if there is room
 # backup list                         prints all receipts and proofs (see below), one JSON document per line
+# backup catalog                      prints what list, chains and owners print (list.sh)
 # backup fetch ID NAME                prints a stored snapshot (RDB, compressed by gzip)
 # backup summaries ID...              prints the summaries of the keys of these backups (summary.sh)
 # backup chains                       lists the stored chains (append-only files, see chain.sh)
@@ -95,7 +96,7 @@ if [ -z "${RCLONE_CONFIG_BACKUP_PASSWORD-}" ]; then RCLONE_CONFIG_BACKUP_PASSWOR
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
 case ${1-} in
-    list | fetch | summaries | chains | appended | owners | announce | before_move | after_move | note_restore | refill | flushes) ;; # these are urgent
+    catalog | list | fetch | summaries | chains | appended | owners | announce | before_move | after_move | note_restore | refill | flushes) ;; # these are urgent
     *)
         if [[ ${4-} != restore && ${4-} != only-check ]]; then # a restore waits for its safety backup
             renice -n 15 -p $$ >/dev/null 2>&1
@@ -116,10 +117,10 @@ case ${1-} in # a copy of a host stores nothing (gate/address.sh)
 esac
 case ${1-} in
     due | writes) SCHEDULED=$1 require_directory ;;
-    take | prove | list | look | fetch | summaries | chains | announce | note_restore) require_directory ;;
+    take | prove | catalog | list | look | fetch | summaries | chains | announce | note_restore) require_directory ;;
 esac
 case ${1-} in
-    due | take | prove | prune | list | fetch | writes | prove_chain | chains | appended) "$@" ;;
+    due | take | prove | prune | catalog | list | fetch | writes | prove_chain | chains | appended) "$@" ;;
     announce | owners | before_move | after_move | summaries | note_restore | refill | look | flushes) "$@" ;;
     *) fail "usage: backup due|take|prove|list|fetch" ;;
 esac

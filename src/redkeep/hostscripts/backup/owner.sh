@@ -6,14 +6,16 @@
 stored_name() { echo "${INSTALLATION:0:8}.$HOST-$1"; }
 has_own_prefix() { [[ $1 = "${INSTALLATION:0:8}".* ]]; }
 
-# announce [true]: copies the file backup/owner into the store, with the time. "true" says that the hosts are being destroyed.
+# announce [true | false [newest]]: copies the file backup/owner into the store, with the time. "true" says that the hosts
+# are being destroyed. "newest" says that the caller has just read the store, and has found no later record there.
 announce() {
     local record=$BASE/backup/owner
     [ -s "$BASE/backup/owner" ] || return 0
     TRIES=2
-    # This host might have been off during a claim or a restore.
-    optional_record "$INSTALLATION.owner.json" | sed 's/, "seen": .*/}/' >"$TEMP/announced" || store_failed
-    [ "$(last_event "$TEMP/announced")" -le "$(last_event "$record")" ] || record=$TEMP/announced
+    if [ "${2-}" != newest ]; then # this host might have been off during a claim or a restore
+        optional_record "$INSTALLATION.owner.json" | sed 's/, "seen": .*/}/' >"$TEMP/announced" || store_failed
+        [ "$(last_event "$TEMP/announced")" -le "$(last_event "$record")" ] || record=$TEMP/announced
+    fi
     sed "s/}\$/, \"seen\": $(now), \"destroyed\": ${1:-false}}/" "$record" >"$TEMP/owner"
     store_file "$TEMP/owner" "$INSTALLATION.owner.json" || store_failed
     [ "$(cat "$BASE/backup/store-used" 2>/dev/null)" = "${STORE-}" ] || echo "${STORE-}" >"$BASE/backup/store-used" || true
