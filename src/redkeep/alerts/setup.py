@@ -14,6 +14,7 @@ from dataclasses import replace
 from redkeep.alerts.proving import curl_config, errors_of, try_from
 from redkeep.alerts.recipients import Recipients
 from redkeep.errors import DamagedRecord, EngineError, RedkeepError, UsageError
+from redkeep.hosts.base import Host
 from redkeep.hostscripts import script
 from redkeep.install import runtime
 from redkeep.messages import tr
@@ -193,12 +194,19 @@ async def _store(deployment: Session, name: str, record: Recipients) -> None:
 
 
 async def _copy_programs(deployment: Session, state: State, emit: Emit) -> None:
-    hosts, facts = deployment.fleet.hosts, state.observed.facts
-    copies = (
-        runtime.install_with(_LIBRARIES, hosts[host.name], facts[host.name], lambda text: emit(Note(text)))
-        for host in deployment.spec.hosts
-    )
-    await asyncio.gather(*copies, return_exceptions=True)
+    async def copy(name: str) -> None:
+        host, facts = deployment.fleet.hosts[name], state.observed.facts[name]
+        found = await runtime.install_with(_LIBRARIES, host, facts, lambda text: emit(Note(text)))
+        if not host.is_local:
+            host.ahead.begin(_compile_sender, host, found)
+
+    await asyncio.gather(*(copy(host.name) for host in deployment.spec.hosts), return_exceptions=True)
+
+
+async def _compile_sender(host: Host, found: runtime.Runtime) -> None:
+    """Python compiles for seconds before its first message. It can do that while the servers start. Sends nothing."""
+    code = "import redkeep.alerts.trial, apprise.cli; apprise.Apprise().add('json://localhost')"
+    await host.run(shlex.join(["env", f"PYTHONPATH={found.modules}", "nice", found.program, "-Pc", code]))
 
 
 ALERTS = Service(_missing, _outdated, _set_up, _confirm, copy_programs=_copy_programs)

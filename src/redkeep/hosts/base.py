@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import CommandFailed, SocketDenied
+from redkeep.hosts.batch import Batch
 from redkeep.hosts.shell import GRACE_SECONDS, as_user, install_script, sha256
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
@@ -125,6 +126,12 @@ class Host(ABC):
         """The reads of ``run/readahead.py``."""
         return Ahead()
 
+    @cached_property
+    def _batch(self) -> Batch:
+        return Batch(
+            lambda script: self._execute(script, stdin=b"", timeout=_DEFAULT_TIMEOUT_SECONDS, root=True)
+        )
+
     @property
     def has_jump_host(self) -> bool:
         return False
@@ -179,14 +186,20 @@ class Host(ABC):
         check: bool = True,
         root: bool = True,
         title: str = "",
+        brief: bool = False,
     ) -> Result:
         """Runs a POSIX shell script (``sh -c``), as root by default (with sudo if the login is not root).
 
         Pass secrets in ``stdin``. If ``check`` is true, a non-zero status raises ``CommandFailed``. After ``timeout``
         seconds, the command is terminated and ``CommandFailed`` is raised, as it is if the command is killed. Errors
         show ``title``, or else the first line of the script.
+
+        A ``brief`` script only reads, and takes milliseconds. Over SSH, it shares a command with others (``batch.py``).
         """
-        result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
+        if brief and not self.is_local and (stdin, timeout, root) == (b"", _DEFAULT_TIMEOUT_SECONDS, True):
+            result = await self._batch.run(script)
+        else:
+            result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
         if result.timed_out or result.status in _KILLED or (check and not result.ok):
             raise self._failure(title or script, result, timeout)
         return result
@@ -213,7 +226,7 @@ class Host(ABC):
         quoted = shlex.quote(path)
         script = f"[ -e {quoted} ] || exit {_STATUS_NO_FILE}; exec cat -- {quoted}"
         title = tr("reading {path}", path=path)
-        result = await self.run(script, check=False, title=title)
+        result = await self.run(script, check=False, title=title, brief=True)
         if result.status not in (0, _STATUS_NO_FILE):
             raise self._failure(title, result, _DEFAULT_TIMEOUT_SECONDS)
         return result.output if result.ok else None

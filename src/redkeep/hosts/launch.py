@@ -32,6 +32,11 @@ _FROM_PROCESS = (
     'set -f; IFS=!; set -- $(tr "\\0" ! <&9); exec sh -c "$(printf %b "$7")" sh "$5" 9<&-'
 )
 
+#: byte -> its form in ``_escaped``
+_ESCAPES = [
+    chr(byte) if 32 <= byte < 127 and chr(byte) not in "'!\\" else r"\n" if byte == 10 else rf"\0{byte:03o}"
+    for byte in range(256)
+]
 
 #: Returns the next password for sudo, or ``None`` to give up.
 Password = Callable[[], Awaitable[str | None]]
@@ -83,11 +88,7 @@ def _through_sudo(script: str, sudo: Sequence[str], terminal: bool) -> str:
 
 def _escaped(text: str) -> str:
     """Escapes text for ``printf %b``, so that sh, csh and fish all leave it alone in single quotes, in any locale."""
-    special = re.compile(rb"[^ -~]|['!\\]")
-    escaped = special.sub(
-        lambda byte: rb"\n" if byte[0] == b"\n" else rb"\0%03o" % ord(byte[0]), os.fsencode(text)
-    )
-    return escaped.decode()
+    return os.fsencode(text).decode("latin-1").translate(_ESCAPES)
 
 
 async def await_start(

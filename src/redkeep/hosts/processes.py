@@ -53,7 +53,7 @@ async def package_of(host: Host, program: str) -> Package | None:
     """Returns what ``processes`` reports as the package of a server that runs this program. Raises ``HostError``."""
     if not program.startswith(_SYSTEM_FOLDERS):
         return None
-    result = await host.run(hostscripts.invocation("facts/packages", program), check=False)
+    result = await host.run(hostscripts.invocation("facts/packages", program), check=False, brief=True)
     return parse_packages(result.stdout.splitlines()).get(program)
 
 

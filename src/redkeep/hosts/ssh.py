@@ -10,7 +10,7 @@ import io
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -37,6 +37,8 @@ _MAX_OUTPUT_BYTES = 64 << 20
 MAX_CONCURRENT_COMMANDS = 8
 #: Host key types to try, to find the key that matches the fingerprint in the deployment file.
 _KEY_TYPES = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
+#: Moved to the front of asyncssh's list. Its first choice, ChaCha20, takes several times as long for each packet.
+_FAST_CIPHERS = "^aes256-gcm@openssh.com,aes128-gcm@openssh.com"
 #: An empty ``known_hosts`` in asyncssh's format: seven lists (host keys, CAs, revoked keys, and so on).
 _NO_KNOWN_HOSTS = ((),) * 7
 #: Errors that a host key mismatch can cause, depending on which side disconnects first.
@@ -424,15 +426,19 @@ def _entries(lines: Iterable[str], label: str) -> Any:
     """Returns what these lines of ``known_hosts`` have for a host: host keys, CA keys, revoked keys, and so on."""
     found: tuple[list[Any], ...] = tuple([] for _ in _NO_KNOWN_HOSTS)
     for line in lines:
-        names, _, key = line.partition(" ")
         with suppress(ValueError):  # OpenSSH skips invalid lines as well
-            # Case does not matter in a name, except in a hashed one, which begins with |.
-            known = asyncssh.import_known_hosts(
-                f"{names.lower()} {key}" if key and "|" not in names and "\t" not in names else line
-            )
-            for entries, more in zip(found, known.match(label.lower(), "", None), strict=False):
+            for entries, more in zip(found, _parsed(line).match(label.lower(), "", None), strict=False):
                 entries.extend(more)
     return found
+
+
+@cache
+def _parsed(line: str) -> asyncssh.SSHKnownHosts:
+    """Case does not matter in a name, except in a hashed one, which begins with |."""
+    names, _, key = line.partition(" ")
+    return asyncssh.import_known_hosts(
+        f"{names.lower()} {key}" if key and "|" not in names and "\t" not in names else line
+    )
 
 
 async def _try_login(settings: SshSettings, tunnel: Any, client: Client, **options: Any) -> Connection:
@@ -449,7 +455,7 @@ async def _try_login(settings: SshSettings, tunnel: Any, client: Client, **optio
             utf8_decode_errors="replace",  # a banner can be in any encoding
             keepalive_interval=KEEPALIVE_SECONDS,
             keepalive_count_max=KEEPALIVE_COUNT,
-            **settings.options,
+            **{"encryption_algs": _FAST_CIPHERS, **settings.options},
             **options,
         )
 

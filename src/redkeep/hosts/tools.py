@@ -103,7 +103,9 @@ async def missing_tools(host: Host, purposes: Iterable[str]) -> Missing | None:
     for purpose in purposes:
         wanted |= {tool: purpose for tool in NEEDED[purpose] if tool not in wanted}
     script = f'for t in {shlex.join([*wanted, *_MANAGERS])}; do command -v "$t" >/dev/null || echo "$t"; done'
-    absent = (await host.run(script, title=tr("looking for the programs that Redkeep needs"))).stdout.split()
+    absent = (
+        await host.run(script, title=tr("looking for the programs that Redkeep needs"), brief=True)
+    ).stdout.split()
     programs = {tool: purpose for tool, purpose in wanted.items() if tool in absent}
     manager = next((name for name in _MANAGERS if name not in absent), "")
     return Missing(host.name, programs, manager) if programs else None

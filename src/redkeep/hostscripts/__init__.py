@@ -36,6 +36,8 @@ from importlib.resources import files
 
 _FOLDER = files(__name__)
 _INCLUDE = re.compile(r"^#include ([\w/]+)\.sh\n", re.MULTILINE)
+#: These are sent without comments and indentation, so no text in them may depend on either.
+_SENT_OFTEN = ("facts/host", "facts/packages", "install/identify", "install/whole")
 
 #: Every command of a unit starts through this program, for SELinux's targeted policy. There, systemd may not run files
 #: in /var/lib. It would confine the packaged server to the package's folders and ports, and nft to the files in /etc.
@@ -50,6 +52,11 @@ def script(name: str) -> str:
     A program sets its locale after its opening comment, because units and timers pass on the locale of the system.
     """
     return re.sub(r"\A#!.*\n(?:#.*\n)*", r"\g<0>export LC_ALL=C\n", _joined(name, set()))
+
+
+@cache
+def _without_comments(name: str) -> str:
+    return re.sub(r"(?m)^ *(?:#.*\n|\n)|^ +", "", script(name))
 
 
 def _joined(name: str, included: set[str]) -> str:
@@ -76,4 +83,4 @@ def invocation(name: str, /, *arguments: str | int, **variables: str | int | Seq
             text = str(value) if isinstance(value, str | int) else shlex.join(value)
         lines.append(f"{variable}={shlex.quote(text)}")
     lines.append(shlex.join(["set", "--", *map(str, arguments)]))
-    return "\n".join([*lines, script(name)])
+    return "\n".join([*lines, _without_comments(name) if name in _SENT_OFTEN else script(name)])

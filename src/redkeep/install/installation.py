@@ -88,6 +88,7 @@ async def identify_server(
         guard
         + invocation("install/identify", SERVER=path, GLOB=glob, PACKAGED=packaged, PREFERRED=preferred),
         check=False,
+        brief=True,
     )
     if result.status == ABSENT:
         return None

@@ -24,7 +24,7 @@ from redkeep.errors import CommandFailed, EngineError
 from redkeep.hosts.base import Host
 from redkeep.install import condaforge
 from redkeep.install.installation import Notify, install_folder
-from redkeep.install.unpacking import Compression, is_whole, reads_xz, unpack, whole_test
+from redkeep.install.unpacking import is_whole, unpack, whole_test
 from redkeep.messages import tr
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -99,7 +99,7 @@ async def find(host: Host, facts: HostFacts, libraries: tuple[str, ...] = ()) ->
         return None
     runtime, folders = _folders(host, facts, libraries)
     test = f"{whole_test(*folders)}\n{shlex.quote(runtime.program)} --version"
-    return runtime if (await host.run(test, check=False)).ok else None
+    return runtime if (await host.run(test, check=False, brief=True)).ok else None
 
 
 async def is_missing(host: Host, facts: HostFacts) -> bool:
@@ -147,14 +147,14 @@ async def install_with(libraries: tuple[str, ...], host: Host, facts: HostFacts,
 
 
 async def _send(host: Host, files: _Files, folder: str) -> None:
-    compression: Compression = "xz" if await reads_xz(host) else "gz"
+    """xz would save a seventh of 4 MB, and cost this computer seconds in each first ``apply``."""
 
     def pack_once() -> bytes:
         with _PACKING:
-            return _packed(files, compression)
+            return _packed(files)
 
     # On a busy computer, packing in the loop would delay the heartbeats of the lock.
-    await unpack(host, await asyncio.to_thread(pack_once), folder, compression)
+    await unpack(host, await asyncio.to_thread(pack_once), folder)
 
 
 @functools.cache
@@ -191,15 +191,11 @@ def _with_digest(files: _Files) -> tuple[str, _Files]:
 
 
 @functools.cache
-def _packed(files: _Files, compression: Compression) -> bytes:
+def _packed(files: _Files) -> bytes:
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w") as archive:
         for name, content in files:
             member = tarfile.TarInfo(name)
             member.mode, member.size = 0o644, len(content)
             archive.addfile(member, io.BytesIO(content))
-    if compression == "xz":
-        import lzma
-
-        return lzma.compress(plain.getvalue(), preset=2)
     return gzip.compress(plain.getvalue(), compresslevel=6)

@@ -25,14 +25,14 @@ def whole_test(*folders: str) -> str:
 
 
 async def is_whole(host: Host, *folders: str) -> bool:
-    return (await host.run(whole_test(*folders), check=False)).ok
+    return (await host.run(whole_test(*folders), check=False, brief=True)).ok
 
 
 async def reads_xz(host: Host) -> bool:
     """The same two ways are in hostscripts/install/unpack.sh. False if this computer's Python cannot write xz."""
     if host.is_local or not find_spec("_lzma"):
         return False
-    return (await host.run("command -v xz || python3 -Ic 'import lzma'", check=False)).ok
+    return (await host.run("command -v xz || python3 -ISc 'import lzma'", check=False, brief=True)).ok
 
 
 async def unpack(host: Host, packed: Path | bytes, target: str, compression: Compression = "gz") -> None:

@@ -56,7 +56,9 @@ async def with_existing_user(layout: Layout, hosts: Mapping[str, Host]) -> Layou
 
     async def owners(host: Host) -> set[str]:
         with suppress(HostError):
-            result = await host.run(f"stat -c %U {shlex.quote(layout.base)}/*[0-9]/data", check=False)
+            result = await host.run(
+                f"stat -c %U {shlex.quote(layout.base)}/*[0-9]/data", check=False, brief=True
+            )
             return set(result.stdout.split())
         return set()
 

@@ -97,10 +97,10 @@ echo @contents; for d in "$BASE"/*/data; do # "blank" is what gate/main.sh calls
         echo "used ${n##*/}"
     elif [ -x "$d" ]; then echo "blank ${n##*/}"; fi
 done
-echo @replicaof; as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
-echo @sentinels; as_user "$SERVER_USER" grep -saE '^(bind |sentinel (auth-|sentinel-|announce-|rename-command))' \
+echo @replicaof; [ -z "$started" ] || as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
+echo @sentinels; set -- "$BASE"/sentinel-*; [ ! -e "$1" ] || as_user "$SERVER_USER" grep -saE '^(bind |sentinel (auth-|sentinel-|announce-|rename-command))' \
     /dev/null "$BASE"/*/data/sentinel.conf
-echo @marks; as_user "$SERVER_USER" grep -saoE '^(majority|address|slots [0-9,-]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|STALE|ROLE|ID|KEYS) [0-9a-z, ]+$' \
+echo @marks; set -- "$BASE"/*/data; [ ! -e "$1" ] && [ ! -L "$1" ] || as_user "$SERVER_USER" grep -saoE '^(majority|address|slots [0-9,-]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|STALE|ROLE|ID|KEYS) [0-9a-z, ]+$' \
     /dev/null "$BASE"/*/data/kept/current/state "$BASE"/*/data/gate.waits "$BASE"/*/data/.redkeep-refill "$BASE"/*/data/nodes.conf
 echo @installed; [ $manager != systemd ] || [ ! -e "$BASE/identity" ] ||
     grep -shE "^Description=.* of ${BASE##*/}\$" /etc/systemd/system/redkeep-"${BASE##*/}"-*[0-9].service
@@ -118,8 +118,10 @@ echo @operator; l=$BASE/$OPERATOR_LOCK
 # shellcheck disable=SC3013 # dash, bash and BusyBox have -ef
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
 
-echo @users; grep -sH '^user ' "$BASE"/*/conf/users.acl
-echo @managed; managed=$(grep -saHv '^masterauth ' "$BASE"/*/conf/managed.conf) || :; [ -z "$managed" ] || printf '%s\n' "$managed"
+echo @users; set -- "$BASE"/*/conf/users.acl; [ ! -e "$1" ] || grep -sH '^user ' "$@"
+echo @managed; set -- "$BASE"/*/conf/managed.conf; managed=
+[ ! -e "$1" ] || managed=$(grep -saHv '^masterauth ' "$@") || :
+[ -z "$managed" ] || printf '%s\n' "$managed"
 echo @neighbours; if [ $manager = systemd ]; then
     for d in "${BASE%/*}"/*; do # removed deployments have no unit
         if [ "$d" != "$BASE" ] && [ -e "/etc/systemd/system/redkeep-${d##*/}-keep.timer" ]; then
@@ -145,7 +147,9 @@ if [ $manager = systemd ]; then
     while IFS='=' read -r key value; do
         case $key in MainPID) pid=$value ;; Id) id=${value%.service} ;; '')
             # A process that systemd has forked, but not executed yet, is not in its folder yet.
-            [ "${pid:-0}" = 0 ] || case $(show "/proc/$pid/comm") in
+            comm=
+            [ "${pid:-0}" = 0 ] || { read -r comm <"/proc/$pid/comm"; } 2>/dev/null
+            case $comm in
                 '' | systemd* | '('*) ;;
                 *) note_displaced "$BASE/${id#"redkeep-${BASE##*/}-"}" "$pid" ;;
             esac

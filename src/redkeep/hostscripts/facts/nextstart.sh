@@ -12,7 +12,7 @@ echo @ownconfig; for d in "$BASE"/*/data; do
     [ "$f" != "$d/node.conf" ] || echo "${n##*/} keys: $(as_user "$SERVER_USER" timeout 5 \
         sed -nE 's/^\s*([A-Za-z0-9_.-]{1,60})(\s.*)?$/\L\1/p' "$f" | sort -u | head -n 500 | tr '\n' ' ')"
 done 2>/dev/null
-echo @foreign; [ -z "$SERVER_USER" ] || [ "$u" != 0 ] ||
+echo @foreign; [ -z "$SERVER_USER" ] || [ "$u" != 0 ] || [ ! -d "$BASE" ] ||
     find "$BASE"/*/data/*.conf "$BASE"/*/data/server.log "$BASE"/*/data/dump.rdb "$BASE"/*/data/appendonly* \
         -maxdepth 1 ! -type l \( ! -user "$SERVER_USER" -o ! -perm -u=rw \) -printf '%H\0' 2>/dev/null | tr '\n\0' '?\n'
 echo @dropins; [ $manager != systemd ] || drop_ins grep -sHE "$OVERRIDING" /dev/null

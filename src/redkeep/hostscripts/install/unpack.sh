@@ -7,7 +7,7 @@ unxz() {
     if command -v xz >/dev/null; then
         xz -dc
     else
-        python3 -Ic 'import lzma, shutil, sys; shutil.copyfileobj(lzma.open(sys.stdin.buffer), sys.stdout.buffer, 1 << 20)'
+        python3 -ISc 'import lzma, shutil, sys; shutil.copyfileobj(lzma.open(sys.stdin.buffer), sys.stdout.buffer, 1 << 20)'
     fi
 }
 

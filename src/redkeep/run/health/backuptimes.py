@@ -39,7 +39,7 @@ def store_id(address: str, key: str) -> str:
 
 async def recorded_on(host: Host, base: str) -> dict[str, str]:
     programs = (*NEEDED["every deployment"], *NEEDED["backups"])
-    result = await host.run(invocation("backup/state", *programs, FOLDER=f"{base}/backup"))
+    result = await host.run(invocation("backup/state", *programs, FOLDER=f"{base}/backup"), brief=True)
     pairs = (line.partition(" ") for line in result.stdout.split("\n"))
     return {key: "".join(filter(str.isprintable, text)) for key, _, text in pairs}
 

@@ -170,6 +170,9 @@ async def wait_until_ready(
     """
     reason, blocker, log_read_at = tr("no reason known"), "", 0.0
     began = time.monotonic()
+    facts = context.observed.facts.get(node.host)
+    if facts and node.paths.name in facts.blank_folders:
+        log_read_at = began  # a first start waits for nothing, and reading the journal would slow it down
     announce_at = began + _SILENT_WAIT
     sentinels = _stopped_sentinels(context)
 

@@ -27,7 +27,7 @@ from redkeep.planning.enginerecord import EngineRecord, completed
 from redkeep.planning.ownprogram import needs_copy
 from redkeep.planning.packageflaws import installed_package_risk
 from redkeep.planning.placing.unsafesettings import one_way_failover_risk, vulnerability_risk
-from redkeep.run.observing import current_state
+from redkeep.run.observing import current_state, derived
 from redkeep.run.session import Session
 from redkeep.usecases.apply.moduleengine import engine_for_modules
 
@@ -59,6 +59,8 @@ async def settle_engine(deployment: Session, state: State) -> State:
         recorded,
     ):
         return replace(state, request=request)
+    if not exists and state.installed and option.request == state.observation.engine_request:
+        return derived(deployment, request, state.observation)  # only the record is new
     return await current_state(deployment, state, request=request)
 
 

@@ -18,7 +18,7 @@ _READING_SCRIPTS = re.compile(
     r"^(facts/|logs/|\w+/(look|list|read|progress)\b|install/(identify|aptversions)|true$"
     r"|(ls|cat|df|du|stat|test|sha256sum) )|exec cat --"
     r"|^systemctl is-active |^\[ ! -e redkeep-apt \]"
-    r"|^\[ [^]]* \]$|^backup (list|chains|owners|fetch)|nodes/tryusers|gate\.returns|flock \S+ true$"
+    r"|^\[ [^]]* \]$|^backup (catalog|list|chains|owners|fetch)|nodes/tryusers|gate\.returns|flock \S+ true$"
 )
 
 
@@ -57,6 +57,8 @@ def removes_nothing(script):
 
 
 def of_script(script, deployment):
+    if script.startswith("# brief scripts\n"):  # they only read
+        return ""
     if files := re.findall(r"/\.redkeep-[0-9a-f]{8}/([\w.@-]+)", script):
         text = "write " + " ".join(sorted(set(files)))
     elif named := re.search(r"^# ([\w/]+)\.sh$", script, re.MULTILINE):
