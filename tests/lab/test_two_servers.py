@@ -78,12 +78,15 @@ def test_two_hosts_get_a_witness_which_then_gets_data(fresh_lab, tmp_path):
     site.write(f"mode: sentinel\n{COMMON}", witness=WITNESS)
     site.apply()
     assert nodes(site) == ["a11:26379", "a11:6379", "a12:26379", "a12:6379", "a13:26379"]
-    site.write(f"mode: sentinel\n{COMMON}")
+    site.write(f"mode: sentinel\n{COMMON}{STORE}")
     site.apply()
     assert "a13:6379" in nodes(site)
-    site.write(f"mode: sentinel\n{COMMON}", witness="a12")  # the primary's host
+    site.write(f"mode: sentinel\n{COMMON}{STORE}", witness="a12")  # the primary's host
     site.apply()
+    site.run("backup", "now").ok()
     assert "a12:6379" not in nodes(site)
+    left = lab.exec("a12", f"ls {BASE}/backup; systemctl list-timers --all").stdout
+    assert ("ssh-" in left, f"{NAME}-backup" in left) == (False, False), left
     containers.await_writes()
     assert missing(site, containers.acknowledged()) == lost_by_the_cut
     assert site.apply()["changed"] is False

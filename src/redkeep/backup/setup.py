@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 
+from redkeep.backup.formerhosts import end_backups_on_former_hosts, former_hosts
 from redkeep.backup.hostfiles import differing, program_files
 from redkeep.backup.hosts import (
     applied_settings,
@@ -108,6 +109,7 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         old_keys = never_worked and await host.read(layout.backup_credentials)
         owner = await install_script(deployment, state, emit, start=True)
         has_new_keys = never_worked and await host.read(layout.backup_credentials) != old_keys
+        await end_backups_on_former_hosts(deployment, state)
     except RedkeepError as error:
         return Outcome("backups", errors=(error,))
     await _prepare_restores(deployment, state, emit)
@@ -135,7 +137,11 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
 async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:
     """Reads the hosts and the store at once. If nothing is to be installed, starts the timers and writes to the store."""
     layout, hosts, facts = deployment.layout, deployment.fleet.hosts, state.observed.facts
-    if deployment.spec.backup is None or _any_host_has(state, layout.backup_problem):
+    if (
+        deployment.spec.backup is None
+        or _any_host_has(state, layout.backup_problem)
+        or former_hosts(deployment, state)
+    ):
         return None
     backup_spec, names = applied_settings(deployment), server_hosts(state)
     first = as_timer(deployment, names[0])
