@@ -145,16 +145,17 @@ folder_with_room() {
     echo "${TMPDIR:-/tmp}"
 }
 
-# Prints the words that must come before a command so that it runs as the service user.
+# Prints the words that must come before a command so that it runs as the service user. AS_SERVICE can have them already.
 as_service() {
+    if [ -n "${AS_SERVICE-}" ]; then echo "$AS_SERVICE" && return; fi
     [ "$EUID" != 0 ] || [ -z "${SERVICE_USER-}" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
 }
 
 # run_as_service COMMAND...: the servers' user can make any path in a data folder a link to files that only root may read.
 # So only that user opens such a path.
-# shellcheck disable=SC2046 # as_service prints a list of words
-run_as_service() { $(as_service) "$@"; }
+# shellcheck disable=SC2046,SC2086 # as_service prints a list of words
+run_as_service() { ${AS_SERVICE:-$(as_service)} "$@"; }
 
 # give_to_service PATH...: only for what root has just made in a folder of its own.
 give_to_service() { if [ -n "$(as_service)" ]; then chown -h "$SERVICE_USER" "$@"; fi; }

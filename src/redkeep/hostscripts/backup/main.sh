@@ -36,6 +36,8 @@ set -u
 set -o pipefail
 export LC_ALL=C
 umask 077
+# Bash needs longer to read the rest of this script than most runs of "ended" need. has_timed_out decides the others.
+if [[ ${1-} = ended && ${SERVICE_RESULT-timeout} != *timeout ]]; then exit 0; fi
 
 #include lib/client.sh
 #include lib/datadisk.sh
@@ -88,7 +90,7 @@ umask 077
 BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 [ "${1-}" != ended ] || { "$@"; exit; }
 echo 1000 2>/dev/null >/proc/self/oom_score_adj # when memory runs out, this work dies before a server
-FIRST_WAY=$(way_to_store)
+FIRST_WAY=$(way_to_store) AS_SERVICE=
 # shellcheck source=/dev/null
 . "$BASE/backup/settings"
 # shellcheck source=/dev/null
@@ -97,6 +99,7 @@ FIRST_WAY=$(way_to_store)
 if [ -z "${RCLONE_CONFIG_BACKUP_PASSWORD-}" ]; then RCLONE_CONFIG_BACKUP_PASSWORD=$(obscured_key "${1-}"); fi
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
+if [ "${1-}" = writes ]; then AS_SERVICE=$(as_service); fi
 case ${1-} in
     catalog | list | fetch | summaries | chains | appended | owners | announce | before_move | after_move | note_restore | refill | flushes) ;; # these are urgent
     *)

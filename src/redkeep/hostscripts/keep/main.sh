@@ -18,9 +18,38 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include lib/client.sh
 
-#include lib/rdb.sh
-
 #include lib/timedout.sh
+
+#include keep/logs.sh
+
+# Most processes of this script only start another one. They end here, because bash needs milliseconds to read the rest.
+if [ "${BASH_SOURCE[0]}" = "$0" ]; then
+#include lib/expendable.sh
+    if [ $# = 0 ]; then
+        status=0
+        for NODE in "${SELF%/*}"/../[0-9]*; do
+            [ ! -e "$NODE/moving" ] || flock -n 4 4<"$NODE/moving" || continue # see nodes/movedata.sh
+            [ ! -e "$NODE/conf/gate.env" ] || [ ! -d "$NODE/data" ] || "$BASH" "$SELF" "$NODE" || status=1
+        done
+        exit $status
+    fi
+    if [ "$1" = --ended ]; then
+        mark=${SELF%/*}/../keep-timed-out
+        if has_timed_out "$2"; then : >"$mark"; elif [ -e "$mark" ]; then rm "$mark"; fi
+        exit
+    fi
+    OPTION=
+    [[ $1 != --* ]] || { OPTION=$1 && shift; }
+    NODE=${1:?usage: keep [--started | --stopping | --damaged] NODE_FOLDER}
+    if [[ ${NODE##*/} == sentinel-* ]]; then
+        if [ -O "$NODE/data" ] && cd "$NODE/data"; then bound_logs; fi # with systemd, its log is in the journal
+        exit 0
+    fi
+    NODE=$(cd "$NODE" && pwd) || exit 1
+    open_settings ${OPTION:+"$OPTION"}
+fi
+
+#include lib/rdb.sh
 
 #include keep/state.sh
 
@@ -39,8 +68,6 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include keep/expire.sh
 
-#include keep/logs.sh
-
 #include keep/rewrite.sh
 
 #include resume/keep.sh
@@ -50,28 +77,6 @@ export LC_ALL=C # lengths in bytes; messages in English
 # ---------------------------------------------------------------- main
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
-#include lib/expendable.sh
-if [ $# = 0 ]; then
-    status=0
-    for NODE in "${SELF%/*}"/../[0-9]*; do
-        [ ! -e "$NODE/moving" ] || flock -n 4 4<"$NODE/moving" || continue # see nodes/movedata.sh
-        [ ! -e "$NODE/conf/gate.env" ] || [ ! -d "$NODE/data" ] || "$BASH" "$SELF" "$NODE" || status=1
-    done
-    exit $status
-fi
-if [ "$1" = --ended ]; then
-    mark=${SELF%/*}/../keep-timed-out
-    if has_timed_out "$2"; then : >"$mark"; elif [ -e "$mark" ]; then rm "$mark"; fi
-    exit
-fi
-OPTION=
-[[ $1 != --* ]] || { OPTION=$1 && shift; }
-NODE=${1:?usage: keep [--started | --stopping | --damaged] NODE_FOLDER}
-if [[ ${NODE##*/} == sentinel-* ]]; then
-    if [ -O "$NODE/data" ] && cd "$NODE/data"; then bound_logs; fi # with systemd, its log is in the journal
-    exit 0
-fi
-NODE=$(cd "$NODE" && pwd) || exit 1
 load_settings ${OPTION:+"$OPTION"}
 [[ $SELF == /* ]] || SELF=$PWD/$SELF
 cd "$NODE/data" || exit 1

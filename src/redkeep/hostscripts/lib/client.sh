@@ -148,19 +148,23 @@ replicates_from_self() {
     read_field master_host "$1" && host=$VALUE && read_field master_port "$1" && is_self "$host" "$VALUE"
 }
 
-# load_settings WORD...: reads the node's settings from NODE/conf/gate.env. The server's user might be unable to open
-# that file. So root opens it, and then runs this script again as that user, with the same WORDs and the open file.
-load_settings() {
-    local owner group text=
-    if [ -z "${GATE_SETTINGS_OPEN-}" ]; then
-        exec 3<"$NODE/conf/gate.env" || exit 1
-        owner=0
-        [ "$EUID" != 0 ] || read -r owner group < <(stat -L -c '%u %g' "$NODE/data")
-        if [ "${owner:-0}" != 0 ]; then
-            GATE_SETTINGS_OPEN=yes exec setpriv --reuid="$owner" --regid="$group" --clear-groups \
-                "$BASH" "$SELF" "$@" "$NODE"
-        fi
+# open_settings WORD...: opens NODE/conf/gate.env. The server's user might be unable to open that file. So root opens it,
+# and then runs this script again as that user, with the same WORDs and the open file.
+open_settings() {
+    local owner=0 group
+    if [ -n "${GATE_SETTINGS_OPEN-}" ]; then return; fi
+    exec 3<"$NODE/conf/gate.env" || exit 1
+    [ "$EUID" != 0 ] || read -r owner group < <(stat -L -c '%u %g' "$NODE/data")
+    if [ "${owner:-0}" != 0 ]; then
+        GATE_SETTINGS_OPEN=yes exec setpriv --reuid="$owner" --regid="$group" --clear-groups \
+            "$BASH" "$SELF" "$@" "$NODE"
     fi
+}
+
+# load_settings WORD...: reads the node's settings, after open_settings.
+load_settings() {
+    local text=
+    open_settings "$@"
     unset GATE_SETTINGS_OPEN
     IFS= read -r -d '' -u 3 text
     eval "$text"

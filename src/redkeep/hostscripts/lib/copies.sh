@@ -26,8 +26,9 @@ read_copy() {
 
 # parse_copy INFO CLIENT_LIST: sets VALUE to the COPY.
 parse_copy() {
-    local keys=0 rest=$1 database=$'\ndb[0-9]+:keys=([1-9][0-9]{0,14})' history=- parent=- fork=- offset=- silence=-
-    while [[ $rest =~ $database ]]; do keys=$((keys + BASH_REMATCH[1])) rest=${rest#*"${BASH_REMATCH[0]}"}; done
+    local keys=0 rest=$1 database=$'\ndb[0-9]+:keys=([1-9][0-9]{0,14})(.*)' history=- parent=- fork=- offset=- silence=-
+    # To cut the text with a pattern, bash would need a time that grows with the square of its length.
+    while [[ $rest =~ $database ]]; do keys=$((keys + BASH_REMATCH[1])) rest=${BASH_REMATCH[2]}; done
     if field_is loading 1 "$1"; then keys=-; fi
     if read_number second_repl_offset "$1"; then fork=$((VALUE - 1)); fi
     if [ $fork != - ] && read_history_id master_replid2 "$1"; then parent=$VALUE; else fork=-; fi
