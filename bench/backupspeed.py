@@ -18,11 +18,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import redis
 from bench.restore import FILL
 from tests.live.backup.test_backup import deployment_folder
 from tests.live.everykind.engines import DEBIAN
 from tests.live.site import Site
 
+#: Seconds between two tries of the application.
+_POLL_S = 0.05
 #: Downloads a snapshot, and lets a server load it. The arguments are the script, the backup and the snapshot.
 _LOAD = """
 "$0" fetch "$1" "$2" | gzip -dc >dump.rdb
@@ -66,12 +69,47 @@ def compare(site: Site, case: str, keys: int) -> None:
             words = [script, backup["id"], f"{backup['owner']}.{shard['node']}"]
             return int(subprocess.check_output(["sh", "-c", _LOAD, *words], cwd=folder))
 
+    roles, began = site.roles(), time.perf_counter()
     with ThreadPoolExecutor(6) as threads:
         loaded = timed("download, and six servers load", lambda: sum(threads.map(load, backup["shards"] * 2)))
+    bare = time.perf_counter() - began
     assert loaded == 2 * keys
-    assert (
-        timed("restore into empty servers", site.run, "restore", "--yes", "--json").ok().json["keys"] == keys
+    with ThreadPoolExecutor(1) as thread:
+        began = time.perf_counter()
+        restoring = thread.submit(site.run, "restore", "--yes", "--json")
+        ports = [port for port, role in roles.items() if role == "master"]
+        wait_until_writable(site, ports, restoring.done)
+        writable = time.perf_counter() - began
+        assert restoring.result().ok().json["keys"] == keys
+    print(
+        f"| restore into empty servers, until an application has written to each shard | {writable:.1f} s |"
     )
+    print(f"| until the command ends | {time.perf_counter() - began:.1f} s |")
+    print(f"| until it has written, beside the download and load | {writable / bare:.2f} times |")
+
+
+def wait_until_writable(site: Site, ports: list[int], has_ended: Callable[[], bool]) -> None:
+    """Only reads until the restore refuses applications, because a restore saves any key that it finds."""
+    password, keys = site.password(), [f"probe:{number}" for number in range(30)]
+
+    def accepts(port: int, *command: str) -> bool:
+        with contextlib.suppress(redis.RedisError), site.app(password, port) as client:
+            for key in keys:
+                with contextlib.suppress(redis.exceptions.MovedError):
+                    client.execute_command(command[0], key, *command[1:])
+                    return True
+        return False
+
+    for port in ports:
+        while accepts(port, "EXISTS"):
+            assert not has_ended(), "the restore has never refused applications"
+            time.sleep(_POLL_S)
+    for port in ports:
+        had_ended = False
+        while not accepts(port, "SET", "1"):
+            assert not had_ended, f"the restore has ended, and {port} refuses writes"
+            had_ended = has_ended()
+            time.sleep(_POLL_S)
 
 
 def session_kb(leader: int) -> int:

@@ -23,7 +23,7 @@ from tests.lab.alerted import alerted
 from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 
 HOSTS = ("a11", "a12", "a13")
-COLUMNS = ("first apply, s", "sent, MB", "unchanged apply, s", "status, s")
+COLUMNS = ("first apply, s", "sent, MB", "unchanged apply, s", "with Python's start", "status, s")
 #: What a host's disk has given to rclone and Python, with what Python has compiled.
 DISK = "du -scB1 /opt/redkeep/rclone-* /opt/redkeep/python-* 2>/dev/null | tail -n 1"
 
@@ -55,6 +55,12 @@ def measure(rtt: float, again: int, *, services: bool) -> tuple[float, ...]:
             run(*words).ok()
             return time.monotonic() - began
 
+        def seconds_from_start() -> float:
+            """``run`` forks a process that has imported Redkeep already. A user also waits for that."""
+            began = time.monotonic()
+            lab.run(run.argv("apply", "--yes"), cwd=run.folder, env=run.variables(), check=True, timeout=280)
+            return time.monotonic() - began
+
         def sent_over_ssh() -> int:
             return int(re.findall(r"bytes (\d+)", lab.run(["nft", "list", "table", "inet", "ssh"]).stdout)[0])
 
@@ -63,9 +69,10 @@ def measure(rtt: float, again: int, *, services: bool) -> tuple[float, ...]:
         first, sent = seconds("apply", "--yes"), sent_over_ssh()
         assert len(hosts.news()) == len(HOSTS) * services
         unchanged = statistics.median(seconds("apply", "--yes") for _ in range(again))
+        whole = statistics.median(seconds_from_start() for _ in range(again))
         status = statistics.median(seconds("status") for _ in range(again))
         disk = max(int(lab.exec(host, DISK).stdout.split()[0]) for host in HOSTS)
-        return first, sent / 1e6, unchanged, status, disk / 1e6
+        return first, sent / 1e6, unchanged, whole, status, disk / 1e6
 
 
 def main() -> None:
@@ -84,7 +91,7 @@ def main() -> None:
     print(f"{'':20}{'the example':>12}{'without':>9}{'ratio':>7}")
     for number, column in enumerate(COLUMNS):
         full, bare = (statistics.median(each[side][number] for each in rounds) for side in (0, 1))
-        print(f"{column:20}{full:12.1f}{bare:9.1f}{full / bare:7.2f}")
+        print(f"{column:20}{full:12.2f}{bare:9.2f}{full / bare:7.2f}")
     print(f"rclone and Python on a host's disk: {max(each[0][-1] for each in rounds):.1f} MB")
     print(f"load of the machine: {os.getloadavg()[0]:.1f}, {os.cpu_count()} cores")
 

@@ -2,6 +2,7 @@
 
     python -m bench.poor                            Sentinel and Cluster, 200 MB
     python -m bench.poor --released                 the same beside the last release
+    python -m bench.poor --mode cluster --mb 0      without the restart
     python -m bench.poor --mode standalone --mb 20 --minutes 2
 
 Each deployment has its own lab (tests/lab), Valkey with TLS, an append-only file, backups to a bucket (``rclone serve s3``),
@@ -9,6 +10,7 @@ and alerts from the hosts.
 
 1. At rest: the bytes that all hosts send to each other in a minute, as GB per month, beside the figure of `plan`.
 2. With three writes a second: the processor time of the servers and Sentinels, and that of all else on the hosts.
+   The day's scheduled backup runs before, and counts with a minute's part of it.
 3. With --mb of random data and --mbit for each host: the bytes between the hosts, and the time, of `redkeep restart`.
    The timers of the backups are off meanwhile. These runs are in turn; the first two parts run in all labs at once.
 """
@@ -70,6 +72,13 @@ class Side:
         )
         return nodes, sum(map(self.lab.processor_seconds, self.lab.hosts)) - nodes
 
+    def take_daily_backup(self) -> float:
+        """Returns its processor seconds on a host. Left to its timer, it would fall into some runs and not into others."""
+        before = sum(self.processor_seconds())
+        for host in self.lab.hosts:
+            self.lab.exec(host, "systemctl start redkeep-shop-backup.service", timeout=600)
+        return (sum(self.processor_seconds()) - before) / len(self.lab.hosts)
+
     def restart(self, megabytes: float, mbit: float) -> tuple[int, float]:
         run = self.site.run
         run.write(run.file.read_text().replace(", every: 24h", ""))
@@ -109,6 +118,7 @@ def main() -> None:
             options.mode or ["sentinel", "cluster"], [RELEASES[-1]] * options.released + [""]
         )
         sides = [Side(mode, commit, stack) for mode, commit in cases]
+        daily = [side.take_daily_backup() for side in sides]
         write_for(sides, 70)  # until the scripts of the start have ended, and the chains have begun
         sent = [side.sent() for side in sides]
         time.sleep(60)
@@ -120,15 +130,17 @@ def main() -> None:
             )
         used = [side.processor_seconds() for side in sides]
         write_for(sides, 60 * options.minutes)
-        for side, earlier in zip(sides, used, strict=True):
+        for side, earlier, once in zip(sides, used, daily, strict=True):
             nodes, rest = (
                 (b - a) / 3 / options.minutes for a, b in zip(earlier, side.processor_seconds(), strict=True)
             )
+            rest += once / (24 * 60)
             print(
-                f"{side.name} a host's minute: nodes {nodes:.2f} s, all else {rest:.2f} s, {rest / nodes:.1f} times",
+                f"{side.name} a host's minute: nodes {nodes:.2f} s, all else {rest:.2f} s, {rest / nodes:.2f} times "
+                f"(with its part of the daily backup's {once:.1f} s)",
                 flush=True,
             )
-        for side in sides:
+        for side in sides if options.mb else ():
             size, seconds = side.restart(options.mb, options.mbit)
             print(
                 f"{side.name} restart: {size / 1e6:.1f} MB, {size / 1e6 / options.mb:.1%} of the data, {seconds:.0f} s",

@@ -222,4 +222,4 @@ async def test_programs_of_an_earlier_release_get_holes_with_new_code(
     assert (program.read_bytes(), after.st_mode, after.st_mtime) == (content, before.st_mode, before.st_mtime)
     assert (allocated(base / "rclone-1") < 1 << 20) == has_holes
     assert await is_whole(host, str(base / "rclone-1"), str(base / "code-1"))
-    assert sorted(os.listdir(base / "code-1")) == [".sha256", ".sizes", "bin"]
+    assert sorted(path.name for path in (base / "code-1").iterdir()) == [".sha256", ".sizes", "bin"]
