@@ -30,6 +30,7 @@ list() {
 }
 
 # catalog: runs list, chains and owners at the same time, and prints each output after a line such as "== list".
+# shellcheck disable=SC2030,SC2031 # each part gets its own TEMP
 catalog() {
     local part status failed=0
     local -A processes=()
