@@ -1,11 +1,15 @@
 """Measures the share of one processor that a backup and its verification take from a busy neighbour.
 
-    python -m bench.neighbour [--mb 20]
+    python -m bench.neighbour share        on a kernel with cgroup v2, beside the same with only a nice value
+    python -m bench.neighbour saturated    whether a backup and an alert arrive
 
-The host has a kernel of its own with cgroup v2 and one processor (tests/lab/kernel.py). A unit with ``Delegate=yes``
-switches the processor controller on, as Docker does. The share is what the neighbour loses while the backup runs, so it
-includes the server's saving child and sshd. The other side is the same backup with only a nice value.
-On the saturated host, a stopped server must then cause an alert.
+share: the host has a kernel of its own, and one processor (tests/lab/kernel.py). A unit with ``Delegate=yes`` switches the
+processor controller on, as Docker does. The share is what the neighbour loses, so it includes the server, its saving child,
+the other timers and sshd. That kernel is so slow that a fiftieth of it would need an hour for a backup. So the neighbour
+rests after each sample, and the samples cover the whole backup.
+
+saturated: an ordinary lab host, all of whose services share one processor with two loops that never rest. It has no
+processor controller, so the backup's session gets the same weight as an autogroup (sched(7)).
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.lab import Lab
@@ -31,13 +36,18 @@ FILE = (
     "backup: {to: /var/backups/redkeep, every: 1h}\n" + ALERTS
 )
 BACKUP = f"redkeep-{NAME}-backup"
-START_NEIGHBOUR = """
+LOOP = "systemd-run -q -u {} sh -c 'while :; do :; done'"
+LIKE_DOCKER = """
 systemd-run -q -u like-docker -p Delegate=yes sleep infinity
-systemd-run -q -u neighbour sh -c 'while :; do :; done'
 grep -qw cpu /sys/fs/cgroup/system.slice/cgroup.subtree_control
 """
-#: Microseconds of the neighbour, and of the whole host.
-USAGE = "awk '/^usage_usec/ { print $2 }' /sys/fs/cgroup/system.slice/neighbour.service/cpu.stat /sys/fs/cgroup/cpu.stat"
+#: Prints the neighbour's microseconds and the host's seconds, before and after ten busy seconds. It starts no process.
+SAMPLE = """
+cd /sys/fs/cgroup/system.slice/neighbour.service
+look() { read -r _ used <cpu.stat; read -r now _ </proc/uptime; echo "$used $now"; }
+echo 0 >cgroup.freeze; read -r -t 1 <>/run/quiet; look; read -r -t 10 <>/run/quiet; look; echo 1 >cgroup.freeze
+"""
+REST_S = 3
 ONLY_NICE = f"""
 for name in {BACKUP} {BACKUP}-writes; do
     mkdir -p /run/systemd/system/$name.service.d
@@ -46,69 +56,115 @@ done
 ln -s /bin/false /usr/local/bin/busctl
 systemctl daemon-reload
 """
+ONE_PROCESSOR = "for task in /proc/[0-9]*; do taskset -apc 0 ${task#/proc/} >/dev/null 2>&1; done; true"
+LOW_SESSION = """
+printf '#!/bin/sh\\necho 17 >/proc/self/autogroup\\nexec /usr/bin/renice "$@"\\n' >/usr/local/bin/renice
+chmod +x /usr/local/bin/renice
+"""
 Run = Callable[[str], str]
+Work = Callable[[], object]
 
 
-def share_during(run: Run, work: Callable[[], object]) -> tuple[float, float]:
-    """Returns the percentage of the processor that the neighbour has not got, and the seconds."""
-    before, began = run(USAGE).split(), time.monotonic()
+def share_during(run: Run, work: Work) -> float:
+    """Returns the percentage of the processor that the neighbour has not got while it was busy."""
+    got = seconds = 0.0
+    with ThreadPoolExecutor(1) as thread:
+        working = thread.submit(work)
+        while not (working.done() and seconds):
+            used, began, used_later, ended = map(float, run(SAMPLE).split())
+            got, seconds = got + (used_later - used) / 1e6, seconds + ended - began
+            time.sleep(REST_S)
+        working.result()
+    return 100 * (1 - got / seconds)
+
+
+def seconds_of(work: Work) -> float:
+    began = time.monotonic()
     work()
-    neighbour, total = (int(new) - int(old) for old, new in zip(before, run(USAGE).split(), strict=True))
-    return 100 * (1 - neighbour / total), time.monotonic() - began
+    return time.monotonic() - began
 
 
-def both_ways(hosts: Alerted, run: Run) -> dict[str, tuple[float, float]]:
-    def proofs() -> int:
-        return int(run("find /var/backups/redkeep -name '*.proof.json*' -newer /run/mark | wc -l"))
-
+def both_ways(hosts: Alerted, run: Run, measure: Callable[[Work], float]) -> dict[str, float]:
     # The timer takes a snapshot if the store has none for this hour.
     anew = f"systemctl stop {BACKUP}; rm -rf /var/backups/redkeep/{NAME}/2* {BASE}/backup/done-*"
-    ways: dict[str, tuple[str, Callable[[], object]]] = {
+    ways: dict[str, tuple[str, Work]] = {
         "timer": (anew, lambda: run(f"systemctl start {BACKUP} || ! journalctl -u {BACKUP}")),
         "over SSH": ("true", lambda: hosts.site.run("backup", "now").ok()),
     }
     figures = {}
     for way, (preparation, work) in ways.items():
         run(f"{preparation}; touch /run/mark")
-        figures[way] = share_during(run, work)
-        assert proofs(), f"no verified backup has arrived: {way}"
+        figures[way] = measure(work)
+        assert run("find /var/backups/redkeep -name '*.proof.json*' -newer /run/mark"), (
+            f"no verified backup: {way}"
+        )
     return figures
 
 
-def measure(hosts: Alerted, run: Run, megabytes: int) -> bool:
+def deploy(hosts: Alerted, run: Run, megabytes: int) -> None:
     site = hosts.site
+    site.run.timeout = 1800
+    site.write(FILE)
+    site.run("apply", "--yes", env=hosts.urls).ok()
     with site.lab.inside("cli"), site.client() as client:
         for batch in range(megabytes):
             client.mset({f"{batch}:{number}": os.urandom(500).hex() for number in range(1000)})
-    run(f"systemctl stop {BACKUP}.timer {BACKUP}; systemctl start {BACKUP}-writes; {START_NEIGHBOUR}")
-    idle, _ = share_during(run, lambda: time.sleep(60))
-    print(f"without a snapshot, the servers, timers and system take {idle:.1f} %", flush=True)
-    ours = both_ways(hosts, run)
-    hosts.news()
-    run(f"systemctl stop {unit(6379)}")
-    began = time.monotonic()
-    until(lambda: any("6379" in text for text in hosts.news()), seconds=600, what="an alert")
-    print(f"the alert for a stopped server arrived after {time.monotonic() - began:.0f} s", flush=True)
-    run(f"systemctl start {unit(6379)}; {ONLY_NICE}")
-    site.run("cli", "PING")
-    for way, (share, seconds) in both_ways(hosts, run).items():
-        print(
-            f"{way}: {ours[way][0]:.1f} % for {ours[way][1]:.0f} s; with only nice {share:.1f} % for {seconds:.0f} s"
+    run(f"systemctl stop {BACKUP}.timer {BACKUP}; systemctl start {BACKUP}-writes")
+
+
+def share(folder: Path, megabytes: int) -> bool:
+    with (
+        Lab({HOST: "forky"}, layers=["kernel"]) as lab,
+        own_kernel(lab, HOST, folder) as ssh,
+        alerted(lab, folder) as hosts,
+    ):
+
+        def run(line: str) -> str:
+            return str(ssh(HOST, line, timeout=1800).stdout)
+
+        deploy(hosts, run, megabytes)
+        run(f"mkfifo /run/quiet; {LOOP.format('neighbour')}; {LIKE_DOCKER}")
+        print(f"without a snapshot: {share_during(run, lambda: time.sleep(120)):.1f} %", flush=True)
+        ours = both_ways(hosts, run, lambda work: share_during(run, work))
+        print(*(f"{way}: {figure:.1f} %" for way, figure in ours.items()), sep="\n", flush=True)
+        run(ONLY_NICE)
+        for way, figure in both_ways(hosts, run, lambda work: share_during(run, work)).items():
+            print(f"{way}, with only nice: {figure:.1f} %")
+        return max(ours.values()) <= GOAL_PERCENT
+
+
+def saturated(folder: Path, megabytes: int) -> bool:
+    with Lab([HOST]) as lab, alerted(lab, folder) as hosts:
+
+        def run(line: str) -> str:
+            return lab.exec(HOST, line, timeout=1800).stdout
+
+        deploy(hosts, run, megabytes)
+        run(ONE_PROCESSOR)
+        quiet = both_ways(hosts, run, seconds_of)
+        run(f"{LOW_SESSION}{LOOP.format('first')}; {LOOP.format('second')}")
+        for way, seconds in both_ways(hosts, run, seconds_of).items():
+            print(
+                f"{way}: a verified backup after {seconds:.0f} s; without the loops {quiet[way]:.1f} s",
+                flush=True,
+            )
+        assert not hosts.news()[1:], "a false alert"
+        run(f"systemctl stop {unit(6379)}")
+        seconds = seconds_of(
+            lambda: until(lambda: any("6379" in text for text in hosts.news()), seconds=600, what="an alert")
         )
-    return all(share <= GOAL_PERCENT for share, _ in ours.values())
+        print(f"the alert for a stopped server: after {seconds:.0f} s")
+        return True
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mb", type=int, default=20, help="megabytes of data")
-    megabytes = parser.parse_args().mb
-    with tempfile.TemporaryDirectory() as name, Lab({HOST: "forky"}, layers=["kernel"]) as lab:
-        folder = Path(name)
-        with own_kernel(lab, HOST, folder) as ssh, alerted(lab, folder) as hosts:
-            hosts.site.run.timeout = 1800
-            hosts.site.write(FILE)
-            hosts.site.run("apply", "--yes", env=hosts.urls).ok()
-            return 0 if measure(hosts, lambda line: ssh(HOST, line, timeout=1800).stdout, megabytes) else 3
+    cases = {"share": share, "saturated": saturated}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("case", choices=cases)
+    parser.add_argument("--mb", type=int, default=50, help="megabytes of data")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as name:
+        return 0 if cases[options.case](Path(name), options.mb) else 3
 
 
 if __name__ == "__main__":
