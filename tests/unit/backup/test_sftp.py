@@ -43,7 +43,12 @@ EOF_ERROR = "2027/01/05 20:00:00 Failed to create file system: couldn't initiali
 def test_the_script_names_the_cause_in_place_of_an_unexpected_end(tmp_path, said, expected):
     (tmp_path / "store.log").write_text(EOF_ERROR)
     (tmp_path / "ssh.log").write_text(said)
-    variables = {"TEMP": tmp_path, "RCLONE_CONFIG_STORE_TYPE": "sftp", "SFTP_KEY": "ssh-1"}
+    variables = {
+        "TEMP": tmp_path,
+        "SSH_LOG": tmp_path / "ssh.log",
+        "RCLONE_CONFIG_STORE_TYPE": "sftp",
+        "SFTP_KEY": "ssh-1",
+    }
     _, error = call("backup", "store_error", folder=tmp_path, **variables)
     assert expected in error
     assert "EOF" not in error

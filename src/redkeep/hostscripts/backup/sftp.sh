@@ -12,7 +12,8 @@ use_sftp_key() {
     if [ -n "${SFTP_KEY-}" ] && [[ -e $folder/config || $arguments != *@* ]]; then
         arguments="-F \"$folder/config\" store"
     fi
-    export RCLONE_CONFIG_STORE_SSH="ssh -E \"$TEMP/ssh.log\" $arguments"
+    SSH_LOG=$TEMP/ssh.log # a part of catalog has another TEMP
+    export RCLONE_CONFIG_STORE_SSH="ssh -E \"$SSH_LOG\" $arguments"
 }
 
 # sftp_error: prints the cause of rclone's last error, and the next step. Fails if rclone's own words are better.
@@ -33,8 +34,8 @@ sftp_error() {
 
 ssh_error() {
     local words
-    words=$(ssh_words "$TEMP/ssh.log")
-    case ${SFTP_KEY:+host-}$(ssh_cause "$TEMP/ssh.log") in
+    words=$(ssh_words "$SSH_LOG")
+    case ${SFTP_KEY:+host-}$(ssh_cause "$SSH_LOG") in
         host-no-key | host-unknown-host-key) echo "no SSH session: this host has no key for it; redkeep apply installs one" ;;
         host-refused) echo "no SSH session: it refuses this host's key; redkeep apply installs a new one" ;;
         host-changed-host-key)
