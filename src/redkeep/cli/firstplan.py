@@ -9,12 +9,14 @@ from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.model.advice import Run
 from redkeep.model.containers import proxy_host
 from redkeep.model.finding import by_key, listed
+from redkeep.model.sftpaddress import store_host
 from redkeep.model.sizes import duration, human
 from redkeep.model.survival import Survival, named_losses
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.usecases.apply.plan import PlanReport
 
 
@@ -26,6 +28,7 @@ def decisions(planned: PlanReport) -> str:
         tr("Memory:"): _memory(planned),
         tr("Persistence:"): _persistence(planned),
         tr("Backups:"): _backups(planned),
+        tr("Store:"): store_line(planned.spec),
         tr("Alerts:"): _alerts(planned),
         tr("Window:"): window.headline if window else "",
         tr("Outage:"): window.pause.text if window and window.pause else "",
@@ -97,6 +100,15 @@ def _backups(planned: PlanReport) -> str:
         backups=text,
         amount=planned.downloads,
     )
+
+
+def store_line(spec: Spec) -> str:
+    """Only for a host of the file, whose loss takes the backups."""
+    if not (host := store_host(spec)):
+        return ""
+    if host in spec.witnesses:
+        return tr("on the witness {host}", host=host)
+    return tr("on {host}; if that host is lost, all backups are lost too", host=host)
 
 
 def _alerts(planned: PlanReport) -> str:

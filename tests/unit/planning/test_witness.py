@@ -10,7 +10,10 @@ from tests.unit.planning.test_resume import ENGINES, check_resume, fewer_example
 from tests.unit.planning.test_resume_scale import assert_scaled
 from tests.unit.test_three_judges import FACTS
 
+from redkeep.cli.commands.status import _backup_line
+from redkeep.cli.firstplan import store_line
 from redkeep.errors import SpecError
+from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.migrateadvice import source_url
 from redkeep.planning.budget import auto_limit
@@ -116,3 +119,17 @@ def test_the_plan_names_a_host_that_should_be_a_witness_or_is_none_any_more(name
     spec = spec_of(names, f"{SENTINEL}\n{keys}")
     notes = " ".join(witness_notes(spec, place(spec), facts_of(a=8000, b=8000, w=mib), lambda key: True))
     assert words in notes if words else not notes
+
+
+@pytest.mark.parametrize(
+    ("to", "planned", "with_b_off"),
+    [
+        ("sftp:w:/srv", "on the witness w", "Backup: verified"),
+        ("sftp:b:/srv", "on b; if that host is lost", "Backup: all backups are on b, which does not answer"),
+        ("sftp:me@nas:/srv", "", "Backup: verified"),
+    ],
+)
+def test_plan_and_status_name_a_host_of_the_file_that_keeps_the_backups(to, planned, with_b_off):
+    spec = spec_of("abW", f"mode: sentinel\nbackup: {{to: '{to}', every: 1h}}")
+    assert store_line(spec).partition(",")[0] == planned
+    assert _backup_line(BackupTimes(1), spec, {"b"}).startswith(with_b_off)

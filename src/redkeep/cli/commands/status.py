@@ -127,7 +127,7 @@ def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
     nodes.append(roles and wrapped(tr("On the other hosts: {nodes}", nodes=roles), "", "  "))
     proxies = [_proxy_table(result), ""]
     backup = [
-        _backup_line(result.backup, spec)
+        _backup_line(result.backup, spec, {n.name.rpartition(":")[0] for n in off})
         + ("\n" + wrapped(result.alerts.line, "", "  ") if result.alerts else "")
         + joined(
             "", ("\n" + wrapped(line, "", "  ") for line in (result.window.lines if result.window else ()))
@@ -188,7 +188,9 @@ def _ending(result: Status) -> str:
     )
 
 
-def _backup_line(backup: BackupTimes | None, spec: Spec) -> str:
+def _backup_line(backup: BackupTimes | None, spec: Spec, silent_hosts: set[str]) -> str:
+    from redkeep.model.sftpaddress import store_host
+
     def ago(second: int) -> str:
         return duration(max(0.0, time.time() - second))
 
@@ -196,6 +198,8 @@ def _backup_line(backup: BackupTimes | None, spec: Spec) -> str:
         return tr("Backup: unknown")
     if not (backup or spec.backup):
         return tr("Backup: none; the deployment file has no `backup:`")
+    if (store := store_host(spec)) in silent_hosts:
+        return wrapped(tr("Backup: all backups are on {host}, which does not answer", host=store), "", "  ")
     if not backup or not (backup.snapshot or (spec.backup and spec.backup.every)):
         return tr("Backup: not scheduled")
     if not backup.snapshot_known:

@@ -64,7 +64,8 @@ def _text(result: Urls, *, direct: bool = False) -> str:
     # Administration and monitoring need each server.
     if direct or not result.proxy or not (result.is_account or result.user == "default"):
         return joined("\n", [*lines, *_server_lines(result)])
-    lines += [tr("Try it"), f"  {shlex.join(['redis-cli', '-u', result.proxy_url, 'PING'])}"]
+    lines.append(tr("Try it on {host}, with redis-cli or valkey-cli", host=result.proxy_hosts[0]))
+    lines.append(f"  {shlex.join(['redis-cli', '-u', result.proxy_url, 'PING'])}")
     return joined("\n", [*lines, tr("For applications on other machines"), "  " + again("--direct")])
 
 
