@@ -394,6 +394,10 @@ class SshHost(Host):
                     if any(key.get_fingerprint() != fingerprint for key in _entries(lines[file], label)[0])
                 ]
                 raise ssherrors.key_changed(self.name, label, known_fingerprints, {fingerprint}, files)
+            # As ssh does, trust on any port the key that the user knows for the host's name alone.
+            plain = _entries(lines[self._keys.user], label.removeprefix("[").rpartition("]:")[0] or label)
+            if client.offered in plain[0] and client.offered not in (*plain[2], *trusted[2]):
+                return await try_login(known_hosts=plain)
             key = client.offered.export_public_key("openssh").decode()
             host = (
                 label

@@ -69,6 +69,8 @@ class HostRecords(Value):
     damaged: tuple[DamagedRecord, ...] = ()
     #: whether most hosts that have a record of some kind have a readable one, for each kind
     mostly_readable: bool = True
+    #: why no host could be read
+    silence: HostError | None = None
 
     def require_readable(self) -> None:
         """Raises ``DamagedRecord`` if any record is damaged."""
@@ -79,6 +81,7 @@ class HostRecords(Value):
 async def read_host_records(hosts: Mapping[str, Host], layout: Layout) -> HostRecords:
     """Raises ``NewerRecord`` if a newer Redkeep wrote a record on any host."""
     damaged: dict[str, dict[str, DamagedRecord]] = {name: {} for name in hosts}
+    silent: dict[str, HostError] = {}
 
     async def read(name: str, path: str, parse: Callable[[bytes, str], Any]) -> Any:
         where = f"{name}: {path}"
@@ -92,8 +95,8 @@ async def read_host_records(hosts: Mapping[str, Host], layout: Layout) -> HostRe
                 damaged[name][path] = DamagedRecord(
                     tr("a record cannot be read: {reason}", reason=error.what), where=where
                 )
-        except HostError:
-            pass  # the observation reports an unreachable host
+        except HostError as error:
+            silent[name] = error  # the observation reports an unreachable host
         return None
 
     async def read_all(path: str, parse: Callable[[bytes, str], Any]) -> dict[str, Any]:
@@ -118,6 +121,7 @@ async def read_host_records(hosts: Mapping[str, Host], layout: Layout) -> HostRe
         unfinished,
         tuple(_with_repair(name, damaged[name]) for name in members if damaged[name]),
         all(not count or len(records) > count for records, count in zip(good, bad, strict=True)),
+        next(iter(silent.values()), None) if len(silent) == len(hosts) else None,
     )
 
 

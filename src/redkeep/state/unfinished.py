@@ -85,8 +85,10 @@ class Unfinished:
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:
-        """Reads the hosts' records again before a change. Raises ``DamagedRecord`` or ``NewerRecord``."""
+        """Reads the hosts' records again before a change. Raises ``DamagedRecord``, ``NewerRecord`` or ``HostError``."""
         stored = await read_host_records(self._hosts, self._layout)
+        if stored.silence:  # it would look as if nothing was recorded
+            raise stored.silence
         stored.require_readable()
         self.load(stored)
 

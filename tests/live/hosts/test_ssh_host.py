@@ -282,11 +282,12 @@ async def test_declined_host_key_is_not_stored(operator: Operator, login: str) -
     assert not operator.keys.own.exists()
 
 
+@pytest.mark.parametrize("name", ["[127.0.0.1]:{port}", "127.0.0.1"])  # ssh accepts both
 async def test_host_key_in_known_hosts_needs_no_confirmation(
-    operator: Operator, sshd: Sshd, login: str
+    operator: Operator, sshd: Sshd, login: str, name: str
 ) -> None:
     key = sshd.host_key.with_suffix(".pub").read_text()
-    operator.keys.user.write_text(f"broken line\n[127.0.0.1]:{sshd.port} {key}")
+    operator.keys.user.write_text(f"broken line\n{name.format(port=sshd.port)} {key}")
     async with operator.host(login) as host:
         await host.run("true")
     assert operator.prompts == []
