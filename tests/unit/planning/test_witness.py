@@ -17,10 +17,12 @@ from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.migrateadvice import source_url
 from redkeep.planning.budget import auto_limit
+from redkeep.planning.health.nodes import node_conditions
+from redkeep.planning.health.writes import write_conditions
 from redkeep.planning.memorylimit import memory_limit
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.survival import failure_outcomes
-from redkeep.planning.placing.witness import witness_notes
+from redkeep.planning.placing.witness import store_note, witness_notes
 
 
 def spec_of(names, keys="mode: sentinel", zones=None):
@@ -133,3 +135,29 @@ def test_plan_and_status_name_a_host_of_the_file_that_keeps_the_backups(to, plan
     spec = spec_of("abW", f"mode: sentinel\nbackup: {{to: '{to}', every: 1h}}")
     assert store_line(spec).partition(",")[0] == planned
     assert _backup_line(BackupTimes(1), spec, {"b"}).startswith(with_b_off)
+
+
+@pytest.mark.parametrize(
+    ("names", "edited", "words"),
+    [
+        ("abW", "hosts.w.witness", ""),
+        ("abw", "hosts.w.witness", "a copy and all backups are lost together"),
+        ("abw", "maxmemory", ""),
+        ("abV", "hosts.w.ssh", "write another place in backup.to"),
+        ("abV", "hosts.v.ssh", ""),  # w is an SSH alias
+    ],
+)
+def test_the_plan_warns_when_the_host_with_the_backups_gets_data_or_leaves(names, edited, words):
+    spec = spec_of(names, "mode: sentinel\nbackup: {to: 'sftp:w:/srv'}")
+    note = store_note(spec, place(spec), lambda key: edited.startswith(key))
+    assert words in note if words else not note
+
+
+def test_a_primary_that_is_to_become_a_witness_still_answers():
+    before = Setup.of(spec_of("abc"))
+    state = state_of(Setup.of(spec_of("Abc")), apply_all(before, bare(before)))
+    conditions = [
+        *node_conditions(state.desired, state.observed),
+        *write_conditions(state.desired, state.observed, {}),
+    ]
+    assert not [each for each in conditions if each.kind == "no-writes" and each.answer == "no"]

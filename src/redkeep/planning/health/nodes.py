@@ -72,8 +72,9 @@ def node_conditions(
             "nodes", name, "no", "two-primaries", fact, (Advice(tr("For the fix"), Run("check")),)
         )
     else:
+        answers = primaries or any(is_primary(observed, node) for node in desired.all_servers)
         yield Condition.unless(
-            "" if primaries else tr("no primary answers"), "nodes", name, "no-writes", for_the_fix()
+            "" if answers else tr("no primary answers"), "nodes", name, "no-writes", for_the_fix()
         )
 
 

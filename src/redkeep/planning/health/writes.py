@@ -12,7 +12,7 @@ from redkeep.model.health import Advice, Condition, for_the_fix
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
-from redkeep.planning.switchover import is_writable
+from redkeep.planning.switchover import is_primary, is_writable
 from redkeep.planning.writewarnings import ACCEPTS_WRITES, can_raise_maxmemory, refusals
 
 _MIN_REPLICAS = "min-replicas-to-write"
@@ -33,8 +33,10 @@ def write_conditions(
         if desired.spec.mode == "cluster"
         else tr("no primary answers")
     )
+    # Until its switchover, a server that the file removes can be the primary.
+    has_primary = desired.spec.mode != "cluster" and any(is_primary(observed, n) for n in desired.all_servers)
     yield Condition.unless(
-        "" if is_writable(desired, observed) else problem,
+        "" if has_primary or is_writable(desired, observed) else problem,
         "writes",
         tr("every key has a primary"),
         "no-writes",

@@ -244,7 +244,7 @@ def _check_disk(
 ) -> Iterator[Finding]:
     """Reports too little disk space. A server writes a new snapshot or append-only file while the old one exists."""
     servers = [node for node in nodes if node.kind == "server"]
-    copies = copies_on_disk(spec.persistence)
+    copies = copies_on_disk(spec.persistence) if servers else 0
     data = limit if copies else 0
     stored = data * sum(node.name in running for node in servers)
     needed = host_needs(data * len(servers), persistence=spec.persistence).disk - stored
@@ -269,7 +269,9 @@ def _check_disk(
         )
         if copies
         else tr("server software and logs need room"),
-        fix=tr("free some space, use a larger disk, or lower maxmemory"),
+        fix=tr("free some space, use a larger disk, or lower maxmemory")
+        if servers
+        else tr("Make room there"),
     )
 
 

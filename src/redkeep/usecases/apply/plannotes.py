@@ -44,7 +44,7 @@ from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.survival import shared_host_note
 from redkeep.planning.placing.unsafesettings import unfiltered_bus_notes
-from redkeep.planning.placing.witness import witness_notes
+from redkeep.planning.placing.witness import store_note, witness_notes
 from redkeep.planning.removal import unreachable_host_notes
 from redkeep.planning.scaling import scaling_moves
 from redkeep.planning.takeover import user_notes
@@ -107,6 +107,8 @@ def plan_notes(
         yield tr("warning: {text}", text=text)
     yield limit_note(spec, state.placement, observed)
     yield from witness_notes(spec, state.placement, observed.facts, deployment.edit.touches)
+    if text := store_note(spec, state.placement, deployment.edit.touches):
+        yield tr("warning: {text}", text=text)
     yield reserve_note(spec, state.placement, observed)
     yield neighbour_note(spec, state.placement, observed)
     for name, facts in observed.facts.items():
