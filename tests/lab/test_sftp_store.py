@@ -111,6 +111,9 @@ def test_a_host_without_data_keeps_the_backups_of_all_others(fresh_lab: LabFacto
     assert len(lab.exec("a13", f"cat {KEYS}").stdout.splitlines()) == 1
     assert site.run("backup", "rehearse", "--json").ok().json["keys"] == 1
 
+    lab.power_cut("a13")
+    site.run("backup", "now").error(1, "the backup store is on a13")
+
 
 def test_apply_mends_what_has_changed_at_the_store(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Debian 13's sshd drops an address for a while after refused logins."""
@@ -137,6 +140,7 @@ def test_apply_mends_what_has_changed_at_the_store(fresh_lab: LabFactory, tmp_pa
     assert site.run("backup", "now", "--json").ok().json["verified"]
 
     lab.exec("b13", "mv /srv/copies /srv/unmounted")
+    site.run("backup", "list").error(1, "may not use the folder")
     assert "the folder of the backups is gone" in " ".join(site.run("apply", "--yes").transcript.split())
     lab.exec("b13", "test ! -e /srv/copies && mv /srv/unmounted /srv/copies && chown -R root /srv/copies")
     assert site.apply()["changed"]
@@ -148,6 +152,7 @@ def test_apply_mends_what_has_changed_at_the_store(fresh_lab: LabFactory, tmp_pa
     assert not lab.exec("b13", "ls -d /var/lib/redkeep*", check=False).stdout
     site.trust_keys()
     assert "is not the one that the hosts know" in applied(site)
+    assert "the store had lost a verified backup" in " ".join(site.run("status").text.split())
     assert site.run("backup", "now", "--json").ok().json["verified"]
 
     lab.power_cut("b13")
@@ -178,6 +183,16 @@ def test_logins_that_allow_no_user_of_its_own(fresh_lab: LabFactory, tmp_path: P
         assert screen.finish() == 1
     assert not lab.exec("a12", "ls -d /root/copies; grep redkeep-backups /root/.ssh/*", check=False).stdout
     lab.exec("a11", "/var/lib/redkeep/shop/bin/backup list | grep -q sha256")  # still in the old place
+    for to, words in (
+        (f"nosudo@{store}:/srv/no", "Permission denied"),
+        (f"ops@{store}:/srv/no", "prints text"),
+    ):
+        move(to)
+        said = " ".join(site.run("apply", "--yes").transcript.split())
+        assert words in said
+        assert "keep the previous store" in said
+        lab.exec("a11", "/var/lib/redkeep/shop/bin/backup list | grep -q sha256")
+        lab.exec("a12", "sed -i '1i echo Welcome' /home/ops/.bashrc")
 
     lab.exec("a12", "mkdir -p /opt/shop && touch /opt/shop/index.php")
     move(f"root@{store}:/opt")
@@ -191,8 +206,11 @@ def test_logins_that_allow_no_user_of_its_own(fresh_lab: LabFactory, tmp_path: P
     assert "plan-backup-space" in problems(site)
     assert "nosudo cannot run commands as root" in applied(site)
     assert site.run("backup", "now", "--json").ok().json["verified"]
+    site.run.write(site.run.file.read_text().replace(", every: 1h", ""))
+    site.apply()
     lab.disk.fill("a12", "/mnt")
     site.run("backup", "now").error(1, "check the free space")
+    assert "the last backup failed" in site.run("status").text
     assert "key for backups" not in site.run("apply", "--yes").transcript
 
     move(f"root@{lab['a11'].public}:/srv/copies")

@@ -27,6 +27,7 @@ from redkeep.backup.modules import require_names
 from redkeep.backup.notices import owner_notices
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import NoMemory, Script, warn_of_unreadable
+from redkeep.backup.sftp.trial import require_store_host
 from redkeep.backup.snapshotsources import snapshot_sources
 from redkeep.backup.timerproof import end_problems
 from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
@@ -82,6 +83,7 @@ async def open_for_backup(
         if not any(facts.identity for facts in state.observed.facts.values()):
             raise UsageError(tr("the hosts do not have this deployment"), where=str(file), next=Run("apply"))
         await install_script(deployment, state, emit)
+        await require_store_host(deployment, state)
         yield deployment, state
 
 
@@ -90,14 +92,23 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
     started = time.monotonic()
     async with open_for_backup(spec, file, approve, emit, "backup now") as (deployment, state):
         async with deployment.locked("backup"):  # so that no slots move during the backup
-            backup = await take_while_locked(deployment, state, "now", emit)
+            try:
+                backup = await take_while_locked(deployment, state, "now", emit)
+            except RedkeepError as error:
+                # With a schedule, the timers report what lasts.
+                if not (applied_settings(deployment).every or isinstance(error, LockedError | RefusedError)):
+                    await _record(deployment, state, error.what)
+                raise
             if backup.keys is not None:
                 await end_problems(deployment, state, backup.second, emit)
             else:
-                with contextlib.suppress(RedkeepError):  # its disk might be full
-                    problem = tr("the backup {backup} is not verified", backup=backup.id)
-                    await record_problem(deployment, server_hosts(state)[0], problem)
+                await _record(deployment, state, tr("the backup {backup} is not verified", backup=backup.id))
         return BackupResult(backup, time.monotonic() - started)
+
+
+async def _record(deployment: Session, state: State, problem: str) -> None:
+    with contextlib.suppress(RedkeepError):  # its disk might be full
+        await record_problem(deployment, server_hosts(state)[0], problem)
 
 
 async def take_while_locked(deployment: Session, state: State, kind: str, emit: Emit) -> Backup:

@@ -17,6 +17,7 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import again
 from redkeep.model.modules import LoadedModule
+from redkeep.model.sftpaddress import store_host
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import in_ranges
 from redkeep.model.values import Value
@@ -49,7 +50,10 @@ async def look(
         for n, facts in state.observed.facts.items()
         if deployment.layout.backup_settings in facts.existing_paths
     ]
-    if not hosts:
+    store = store_host(deployment.spec)
+    if not hosts or (
+        for_restore and store and store not in state.observed.facts
+    ):  # a promotion must not wait
         return {}
     try:
         me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))

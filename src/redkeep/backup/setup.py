@@ -125,6 +125,7 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     if failures:
         return await _store_failed(deployment, state, failures, emit)
     catalog = reading.result()
+    await _notice_loss(deployment, state, catalog)
     mended = has_new_keys or (never_worked and any(result.stdout for result in results))
     had_settings = _any_host_has(state, layout.backup_settings)
     return Outcome(
@@ -132,6 +133,13 @@ async def set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
         is_new=mended or not had_settings,
         is_unused=len(catalog.own.backups) == len(catalog.backups),
     )
+
+
+async def _notice_loss(deployment: Session, state: State, catalog: Catalog) -> None:
+    """Until their next look, the hosts would call a backup verified that a new or emptied store does not have."""
+    if _any_host_has(state, deployment.layout.backup_proved) and not catalog.backups:
+        looks = (as_timer(deployment, name).run("look") for name in server_hosts(state))
+        await asyncio.gather(*looks, return_exceptions=True)
 
 
 async def _confirm(deployment: Session, state: State, emit: Emit) -> Outcome | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from pathlib import PurePosixPath
 
 from redkeep.errors import HostError
 from redkeep.hosts.ssh import SshHost
@@ -22,10 +23,19 @@ async def _sftp(host: SshHost, path: str) -> AsyncIterator[asyncssh.SFTPClient]:
         async with connection.start_sftp_client() as client:
             yield client
     except (asyncssh.Error, OSError) as error:
+        if isinstance(error, asyncssh.SFTPBadMessage):
+            hint = tr("the login probably prints text, which breaks SFTP: remove that from ~/.bashrc there")
+        elif isinstance(error, asyncssh.SFTPError) and not isinstance(error, asyncssh.SFTPConnectionLost):
+            hint = tr(
+                "write a path that this login can write to, as sftp shows it: on a NAS or in a chroot, it can "
+                "differ from the path in a shell"
+            )
+        else:
+            hint = tr("check that SFTP is switched on there, and that this login may write to that path")
         raise HostError(
             tr("SFTP fails for {path}: {reason}", path=path, reason=str(error) or type(error).__name__),
             where=tr("host {host}", host=host.name),
-            next=tr("check that SFTP is switched on there, and that this login may write to that path"),
+            next=hint,
         ) from error
 
 
@@ -44,8 +54,11 @@ async def free_space(host: SshHost, folder: str) -> int | None:
 
 
 async def make_folder(host: SshHost, folder: str) -> None:
+    """The library's ``makedirs`` hides the server's reason."""
     async with _sftp(host, folder) as client:
-        await client.makedirs(folder, exist_ok=True)
+        for path in map(str, (*reversed(PurePosixPath(folder).parents), folder)):
+            if not await client.isdir(path):
+                await client.mkdir(path)
 
 
 async def replace_line(host: SshHost, comment: str, line: str = "") -> list[str]:

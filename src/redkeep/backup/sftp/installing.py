@@ -120,6 +120,21 @@ class Installation:
                 await self._install(machine)
         return self._failing != failing
 
+    def require_route(self) -> None:
+        """Raises ``HostError`` if no host has reached the store."""
+        if all(trial.cause == "unreachable" for trial in self.trials.values()):
+            raise HostError(
+                tr(
+                    "{hosts} cannot log in to the backup store: {reason}",
+                    hosts=listed(self.trials),
+                    reason=next(iter(self.trials.values())).words or tr("it does not answer"),
+                ),
+                where="backup.to",
+                next=tr(
+                    "check that {host} runs, and allow these hosts on its SSH port", host=self.address.host
+                ),
+            )
+
     @property
     def _failing(self) -> list[str]:
         return [name for name, trial in self.trials.items() if not trial.works]
@@ -193,7 +208,9 @@ class Installation:
                 tr("the hosts cannot log in to the backup store: {reason}", reason=reason),
                 where=joined(": ", filter(None, ["backup.to", refusal.words])),
                 next=tr(
-                    "add this line to the SSH keys of {account}, and run {apply} again:\n  {line}",
+                    "sshd ignores ~/.ssh/authorized_keys if others can write to that folder or the home: run chmod "
+                    "go-w ~ ~/.ssh as {account}. If it takes keys from another place, add this line there. Then run "
+                    "{apply} again:\n  {line}",
                     account=self.address.account,
                     apply=Run("apply"),
                     line=line,

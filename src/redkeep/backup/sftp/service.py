@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from redkeep.backup.setup import BACKUPS, renew_for_modules
@@ -14,7 +15,9 @@ from redkeep.model.finding import Finding
 from redkeep.model.sftpaddress import SftpAddress
 from redkeep.planning.derive import State
 from redkeep.planning.refill import refills
+from redkeep.run.health.backuptimes import recorded_on, store_id
 from redkeep.run.session import Session
+from redkeep.state.secrets.passwords import BACKUP
 from redkeep.usecases.apply.services import Outcome, Review, Service
 
 
@@ -49,10 +52,11 @@ class SftpBackups:
     async def _let_hosts_in(self, deployment: Session, state: State) -> None:
         """Raises no error: the store must not keep ``apply`` from ending an outage."""
         self._has_tried = True
+        installation = Installation(deployment, state, self.address, self.approve, self.emit)
         try:
-            self._has_mended = await Installation(
-                deployment, state, self.address, self.approve, self.emit
-            ).run()
+            self._has_mended = await installation.run()
+            if await _has_another_store(deployment, state):
+                installation.require_route()
         except RedkeepError as error:
             self._error = error
 
@@ -69,7 +73,10 @@ class SftpBackups:
     async def _set_up(self, deployment: Session, state: State, emit: Emit) -> Outcome:
         if not self._has_tried:
             await self._let_hosts_in(deployment, state)
-        if isinstance(self._error, Declined):  # the hosts keep the store that they have
+        if self._error and await _has_another_store(deployment, state):
+            self._error.what = tr("{problem}; the hosts keep the previous store", problem=self._error.what)
+            return Outcome("backups", errors=(self._error,))
+        if isinstance(self._error, Declined):
             return Outcome("backups", errors=(self._error,))
         if self._failed and not self._has_mended:
             outcome = self._failed
@@ -97,3 +104,17 @@ class SftpBackups:
             return Review(
                 (Finding("plan-backup-login", "warning", "backup.to", error.what, why, error.next),)
             )
+
+
+async def _has_another_store(deployment: Session, state: State) -> bool:
+    """Whether the hosts' backups go to another place than ``backup.to``."""
+    layout, section = deployment.layout, deployment.spec.backup
+    assert section
+    wanted = store_id(section.to, deployment.secrets_file.passwords.get(BACKUP, ""))
+    for name, facts in state.observed.facts.items():
+        with suppress(RedkeepError):
+            if layout.backup_settings in facts.existing_paths:
+                return (await recorded_on(deployment.fleet.hosts[name], layout.base)).get(
+                    "store", wanted
+                ) != wanted
+    return False

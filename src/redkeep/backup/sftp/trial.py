@@ -7,14 +7,16 @@ import re
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
+from redkeep.backup.hosts import server_hosts
 from redkeep.backup.sftp.hostkey import Route, key_folder
-from redkeep.errors import NotForwarded
+from redkeep.errors import HostError, NotForwarded
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.finding import by_key
-from redkeep.model.sftpaddress import SftpAddress
+from redkeep.model.sftpaddress import SftpAddress, store_host
 from redkeep.model.values import Value
+from redkeep.planning.derive import State
 from redkeep.run.session import Session
 from redkeep.run.waiting import Pending, wait_for
 
@@ -89,6 +91,20 @@ async def try_login(
     what = tr("the backup store to let {host} in again", host=name)
     await wait_for(what, is_not_dropped, stalled_after=_PENALTY_S, poll=_POLL_S)
     return trials[-1]
+
+
+async def require_store_host(deployment: Session, state: State) -> None:
+    """Raises ``HostError`` if a silent host of the file keeps the backups. rclone would try for minutes."""
+    host, section = store_host(deployment.spec), deployment.spec.backup
+    if not (host and section and (address := SftpAddress.parse(section.to))) or host in state.observed.facts:
+        return
+    trial = await try_login(deployment, server_hosts(state)[0], address, writes=False)
+    if trial.cause == "unreachable":
+        raise HostError(
+            tr("the backup store is on {host}, which does not answer", host=host),
+            where="backup.to",
+            next=tr("start that host, or write another place in backup.to"),
+        )
 
 
 async def unreachable_from(host: Host, routes: Sequence[Route]) -> str:

@@ -5,7 +5,7 @@
 # rclone does not report that it could not write its output, so the shell writes it.
 list_objects() {
     local listing
-    listing=$(store lsf -R --files-only --format ps "${@:2}" "backup:$1") || [ $? = 3 ] || store_failed
+    listing=$(store lsf -R --files-only --format ps "${@:2}" "backup:$1") || { [ $? = 3 ] && may_be_missing "$1"; } || store_failed
     if [ -n "$listing" ]; then printf '%s\n' "$listing" || list_failed; fi
 }
 

@@ -16,6 +16,9 @@ use_sftp_key() {
     export RCLONE_CONFIG_STORE_SSH="ssh -E \"$SSH_LOG\" $arguments"
 }
 
+# may_be_missing FOLDER: apply has made the top folder together with the key. Without it, a disk is not mounted.
+may_be_missing() { [[ -n $1 || -z ${SFTP_KEY-} || ! -e $BASE/backup/$SFTP_KEY/config ]]; }
+
 # sftp_error: prints the cause of rclone's last error, and the next step. Fails if rclone's own words are better.
 sftp_error() {
     if [ "${RCLONE_CONFIG_STORE_TYPE-}" != sftp ]; then return 1; fi
@@ -23,8 +26,8 @@ sftp_error() {
         *'executable file not found'*) echo "no SSH session: the program ssh is missing; install OpenSSH's client" ;;
         *"couldn't initialise SFTP"* | *"couldn't connect SSH"* | *'connection lost'*) ssh_error ;;
         # On a full disk, rclone's stream can end without an error, and leave a short file.
-        *SSH_FX_FAILURE* | *'corrupted on transfer'*) echo "it cannot write a file; check the free space of its disk" ;;
-        *'permission denied'*)
+        *SSH_FX_FAILURE* | *'corrupted on transfer'*) echo "it cannot write a file; check the free space at backup.to" ;;
+        *'permission denied'* | *'directory not found'*)
             if [ -z "${SFTP_KEY-}" ]; then return 1; fi
             echo "the SSH key may not use the folder of the backups; if its disk is mounted, redkeep apply repairs that"
             ;;
@@ -42,7 +45,7 @@ ssh_error() {
             echo "no SSH session: its host key has changed; if it was reinstalled, redkeep apply installs a new key"
             ;;
         *no-sftp) echo "no SSH session: its sshd offers no SFTP; switch SFTP on there" ;;
-        *unreachable) echo "no SSH session: $words; check that it runs, and that its firewall admits this machine" ;;
+        *unreachable) echo "no SSH session: $words; check that it runs and admits this machine, or change backup.to" ;;
         *dropped) echo "no SSH session: it closes the connection, as after refused logins; see the log of its sshd" ;;
         *) echo "no SSH session: ${words:-it has ended the SFTP session}; see the log of its sshd" ;;
     esac

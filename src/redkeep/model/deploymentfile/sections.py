@@ -278,7 +278,9 @@ def validate_backup_location(value: str) -> str:
         )
     raise BadValue(
         tr("not a valid backup location: {value}", value=shorten(value)),
-        tr(
+        tr("write sftp:USER@HOST:/PATH, with a path that begins with / and has no spaces")
+        if value.startswith("sftp:")
+        else tr(
             "write s3:https://ENDPOINT/BUCKET, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
             "hosts share"
         ),

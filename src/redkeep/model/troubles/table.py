@@ -368,7 +368,7 @@ TROUBLES: dict[Kind, TroubleKind] = {
         ("disk-low",),
         # In percent of what is needed: room for a snapshot, or else a reserve.
         limits={"begins": 100, "ends": 120, "reserve_percent": 10, "max_reserve": 5 << 30},
-        why=tr("On a full disk, servers cannot save, and refuse writes."),
+        why=tr("On a full disk, nothing can be saved, and a server there refuses writes."),
         is_watched=True,
     ),
     "host-memory-low": TroubleKind(
