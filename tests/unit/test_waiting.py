@@ -35,6 +35,7 @@ MAY_SLEEP = {
     "wire/nodeview",
     "has no operator to speak to, and has a time limit": """alerts/deliver window/reports
         window/round window/turn""",
+    "lets other tasks have a few turns, and takes no time": "hosts/batch",
     "keeps something alive": "backup/restore/follow backup/restore/places/job run/jobs/team window/board",
     "has no event loop, and has a time limit": "rescue/databases/server run/jobs/worker",
 }

@@ -17,7 +17,6 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import again
 from redkeep.model.modules import LoadedModule
-from redkeep.model.sftpaddress import store_host
 from redkeep.model.sizes import iso_time
 from redkeep.model.slots import in_ranges
 from redkeep.model.values import Value
@@ -50,7 +49,7 @@ async def look(
         for n, facts in state.observed.facts.items()
         if deployment.layout.backup_settings in facts.existing_paths
     ]
-    store = store_host(deployment.spec)
+    store = deployment.spec.store_host
     if not hosts or (
         for_restore and store and store not in state.observed.facts
     ):  # a promotion must not wait

@@ -9,7 +9,6 @@ from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.model.advice import Run
 from redkeep.model.containers import proxy_host
 from redkeep.model.finding import by_key, listed
-from redkeep.model.sftpaddress import store_host
 from redkeep.model.sizes import duration, human
 from redkeep.model.survival import Survival, named_losses
 
@@ -104,7 +103,7 @@ def _backups(planned: PlanReport) -> str:
 
 def store_line(spec: Spec) -> str:
     """Only for a host of the file, whose loss takes the backups."""
-    if not (host := store_host(spec)):
+    if not (host := spec.store_host):
         return ""
     if host in spec.witnesses:
         return tr("on the witness {host}", host=host)

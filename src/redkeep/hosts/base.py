@@ -19,12 +19,12 @@ from typing import Any
 
 from redkeep.errors import CommandFailed, SocketDenied
 from redkeep.hosts.batch import Batch
+from redkeep.hosts.result import Result
 from redkeep.hosts.shell import GRACE_SECONDS, as_user, install_script, sha256
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.files import RemoteFile
-from redkeep.model.values import Value
 from redkeep.tasks import Ahead
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -37,25 +37,6 @@ _SLOWEST_BYTES_PER_SECOND = 8000
 _STATUS_NO_FILE = 66
 #: The statuses after SIGKILL, of a shell and of the process itself. The output of such a command is no answer.
 _KILLED = (137, -9)
-
-
-class Result(Value):
-    status: int
-    output: bytes = b""
-    errors: bytes = b""
-    timed_out: bool = False
-
-    @property
-    def ok(self) -> bool:
-        return self.status == 0
-
-    @property
-    def stdout(self) -> str:
-        return self.output.decode(errors="replace")
-
-    @property
-    def stderr(self) -> str:
-        return self.errors.decode(errors="replace")
 
 
 class RunningCommand:

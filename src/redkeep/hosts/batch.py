@@ -9,10 +9,8 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from redkeep.hosts.base import Result
+from redkeep.hosts.result import Result
 
 #: Turns of the event loop that a script waits for others. Each nested ``gather`` begins its calls one turn later.
 _TURNS = 8

@@ -17,8 +17,9 @@ from subprocess import DEVNULL, PIPE
 from typing import IO
 
 from redkeep.errors import ForeignListener, SocketDenied
-from redkeep.hosts.base import Host, Result, RunningCommand, Streams
+from redkeep.hosts.base import Host, RunningCommand, Streams
 from redkeep.hosts.ports import socket_owners
+from redkeep.hosts.result import Result
 from redkeep.hosts.shell import ENVIRONMENT, GRACE_SECONDS, TIMEOUT_STATUS, timed_out, with_timeout
 from redkeep.messages import tr
 

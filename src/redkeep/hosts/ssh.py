@@ -16,9 +16,10 @@ from typing import Any, cast
 
 from redkeep.errors import HostError, HostUnreachable, NotForwarded, SocketDenied
 from redkeep.hosts import launch, ssherrors
-from redkeep.hosts.base import Host, Result, RunningCommand, Streams
+from redkeep.hosts.base import Host, RunningCommand, Streams
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.passwords import EARLIER_LOGINS
+from redkeep.hosts.result import Result
 from redkeep.hosts.shell import GRACE_SECONDS, TIMEOUT_STATUS, timed_out
 from redkeep.hosts.sshconfig import Destination, SshSettings, resolve
 from redkeep.hosts.sshlibrary import Connection, asyncssh

@@ -5,13 +5,9 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.values import Value
-
-if TYPE_CHECKING:
-    from redkeep.model.deploymentfile.spec import Spec
 
 SFTP_LOCATION = re.compile(r"sftp:(?:(\w[\w.-]*)@)?(\w[\w.-]*)(?::(\d{1,5}))?:(/\S*)", re.ASCII)
 #: As scp, rsync and browsers write it: nas:/backups, root@nas:2222:/backups, sftp://root@nas:2222/backups.
@@ -68,10 +64,3 @@ class SftpAddress(Value):
             if (self.port or "22") == (port or "22") and self.host in (name, host.private, host.public):
                 return host
         return None
-
-
-def store_host(spec: Spec) -> str:
-    """Returns the name of the file's host that keeps the backups, or an empty string."""
-    address = spec.backup and SftpAddress.parse(spec.backup.to)
-    host = address.among(spec.hosts) if address else None
-    return host.name if host else ""

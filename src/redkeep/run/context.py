@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
-from redkeep.hosts.base import Host, Result
+from redkeep.hosts.base import Host
+from redkeep.hosts.result import Result
 from redkeep.hosts.shell import as_user
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note

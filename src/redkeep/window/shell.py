@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from redkeep.hosts.base import Result
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.result import Result
 from redkeep.planning.hostfiles.layout import Layout
 
 #: dnf and apt's hooks are written in Python too.

@@ -13,7 +13,8 @@ from redkeep.hosts.tools import NEEDED
 NOT_NEEDED = {
     "they run only if the host has that package manager": "apt-cache apt-get deb-systemd-helper dnf dpkg dpkg-query rpm",
     "they run only if the host uses them": "chcon firewall-cmd iptables restorecon semanage ufw",
-    "the script works without them": "busctl dmesg getconf hostname ionice ip ldd renice strip systemd-tmpfiles userdel",
+    "the script works without them": """busctl cksum dmesg getconf hostname ionice ip ldd renice strip systemd-tmpfiles
+        userdel""",
     "they run only where the host has a tunnel": "networkctl",
     "drill, bench and rescue look for them": "findmnt iperf3 sockperf unshare",
     "a host without them gets its programs with gzip": "python3 xz",

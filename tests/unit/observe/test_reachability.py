@@ -8,8 +8,8 @@ import socket
 import pytest
 
 from redkeep.errors import HostUnreachable
-from redkeep.hosts.base import Result
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.result import Result
 from redkeep.model.checkup import Outcome
 from redkeep.observe.reachability import outcome, probe
 from redkeep.planning.placing.probes import HERE, Probe

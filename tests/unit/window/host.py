@@ -11,7 +11,7 @@ from types import SimpleNamespace as Stub
 from tests.unit.window.clock import HOST
 
 from redkeep.errors import EngineError, RedkeepError
-from redkeep.hosts.base import Result
+from redkeep.hosts.result import Result
 from redkeep.install.package import NeedsOthers
 from redkeep.model.nextstart import NextStart
 from redkeep.model.process import Package

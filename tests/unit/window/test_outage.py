@@ -10,7 +10,7 @@ from tests.unit.window.conftest import played
 from tests.unit.window.host import BOOT_S, FIX, OLD
 from tests.unit.window.servers import START_S, SYNC_S
 
-from redkeep.hosts.base import Result
+from redkeep.hosts.result import Result
 from redkeep.window.settings import WindowSettings
 
 KEYS, AOF = "outage: true, reboot: true", "persistence: rdb+aof\n"

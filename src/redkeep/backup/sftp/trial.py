@@ -14,7 +14,7 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.finding import by_key
-from redkeep.model.sftpaddress import SftpAddress, store_host
+from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
@@ -95,7 +95,7 @@ async def try_login(
 
 async def require_store_host(deployment: Session, state: State) -> None:
     """Raises ``HostError`` if a silent host of the file keeps the backups. rclone would try for minutes."""
-    host, section = store_host(deployment.spec), deployment.spec.backup
+    host, section = deployment.spec.store_host, deployment.spec.backup
     if not (host and section and (address := SftpAddress.parse(section.to))) or host in state.observed.facts:
         return
     trial = await try_login(deployment, server_hosts(state)[0], address, writes=False)

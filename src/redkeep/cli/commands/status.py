@@ -189,7 +189,6 @@ def _ending(result: Status) -> str:
 
 
 def _backup_line(backup: BackupTimes | None, spec: Spec, silent_hosts: set[str]) -> str:
-    from redkeep.model.sftpaddress import store_host
 
     def ago(second: int) -> str:
         return duration(max(0.0, time.time() - second))
@@ -198,7 +197,7 @@ def _backup_line(backup: BackupTimes | None, spec: Spec, silent_hosts: set[str])
         return tr("Backup: unknown")
     if not (backup or spec.backup):
         return tr("Backup: none; the deployment file has no `backup:`")
-    if (store := store_host(spec)) in silent_hosts:
+    if (store := spec.store_host) in silent_hosts:
         return wrapped(tr("Backup: all backups are on {host}, which does not answer", host=store), "", "  ")
     if not backup or not (backup.snapshot or (spec.backup and spec.backup.every)):
         return tr("Backup: not scheduled")

@@ -25,6 +25,7 @@ from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, Engine
 from redkeep.model.deploymentfile.updates import UpdatesSpec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.risks import ACCEPTED_BY_TRUE, RiskName
+from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.timing import Timing, timing_of
 from redkeep.model.topology import BUS_OFFSET
 
@@ -289,6 +290,13 @@ class Spec(SpecModel):
     @property
     def hosts_alert(self) -> bool:
         return bool(self.alerts and self.alerts.from_hosts)
+
+    @property
+    def store_host(self) -> str:
+        """The name of the host that keeps the backups, if it is one of ``hosts``."""
+        address = self.backup and SftpAddress.parse(self.backup.to)
+        host = address.among(self.hosts) if address else None
+        return host.name if host else ""
 
     @property
     def has_window(self) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.sftpaddress import SftpAddress, store_host
+from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.sizes import format_size
 from redkeep.model.topology import HostFacts
 from redkeep.planning.memorylimit import auto_limit_of
@@ -45,7 +45,7 @@ def witness_notes(
 
 def store_note(spec: Spec, placement: Placement, is_edited: Callable[[str], bool]) -> str:
     """Warns if an edit gives data to the host that keeps the backups, or removes it."""
-    address, host = spec.backup and SftpAddress.parse(spec.backup.to), store_host(spec)
+    address, host = spec.backup and SftpAddress.parse(spec.backup.to), spec.store_host
     if is_edited(f"hosts.{host}.witness") and any(node.host == host for node in placement.servers):
         return tr(
             "the backup store is on {host}, a host with data: if it is lost, a copy and all backups are lost together",

@@ -45,7 +45,7 @@ class Trap:
         return reached
 
     def wrap_host(self, kind):
-        from redkeep.hosts.base import Result
+        from redkeep.hosts.result import Result
 
         real = kind._execute
 
