@@ -21,7 +21,7 @@ is_unchanged() {
     local id
     read -r id 2>/dev/null <"$BASE/backup/seen" || return
     list_objects "$id" >"$TEMP/present" || list_failed
-    ! tail -n +2 "$BASE/backup/seen" | grep -qvxFf "$TEMP/present"
+    ! grep -qvxFf "$TEMP/present" < <(tail -n +2 "$BASE/backup/seen")
 }
 
 # look_after_doubt: the store lacks a part of a chain. If it has also lost the newest backup, the next one is due now.

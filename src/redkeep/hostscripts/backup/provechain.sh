@@ -118,7 +118,7 @@ CONF
     GATE_USER='' GATE_PASSWORD=$secret CLI='' QUERY_SECONDS=3600 DIGEST=
     while kill -0 $SERVER_PID 2>/dev/null && [ -z "$DIGEST" ]; do
         sleep 0.5
-        query "127.0.0.1,$port" PING | grep -q '^+PONG$' || continue # DEBUG would answer before all keys are loaded
+        grep -q '^+PONG$' <<<"$(query "127.0.0.1,$port" PING)" || continue # DEBUG would answer before all keys are loaded
         DIGEST=$(query "127.0.0.1,$port" DEBUG DIGEST | grep -o '^+[0-9a-f]\{40\}$')
     done
     kill -9 $SERVER_PID 2>/dev/null

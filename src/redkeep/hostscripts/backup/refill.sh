@@ -12,7 +12,7 @@ refill() {
         fail "the snapshot $2/$3 cannot be read or written: $(store_error)"
     if [ "$(cut -c -64 "$TEMP/sum")" != "$4" ]; then fail "the snapshot $2/$3 is damaged in the store"; fi
     # A server sends a mark of 40 hex digits after a snapshot. In an append-only file, the mark would count as damage.
-    if run_as_service tail -c 40 "$snapshot" | grep -qaxE '[0-9a-f]{40}'; then run_as_service truncate -s -40 "$snapshot" || exit; fi
+    if grep -qaxE '[0-9a-f]{40}' < <(run_as_service tail -c 40 "$snapshot"); then run_as_service truncate -s -40 "$snapshot" || exit; fi
     if [ $# = 5 ]; then
         appended "${2#chains/}" | write_as_service "$commands" || exit
         [ "$(run_as_service stat -c %s "$commands")" -ge "$5" ] || fail "a part of the writes of $2 is damaged in the store"

@@ -22,7 +22,7 @@ fi
 file=$1/data/$2
 snapshot | as_user "$SERVER_USER" dd of="$file.new" bs=1M conv=fsync status=none || { cat "$TEMP/snapshot.log" >&2 && exit 1; }
 # The server sends a mark of 40 hex digits after the snapshot. In an append-only file, the mark would count as damage.
-if as_user "$SERVER_USER" tail -c 40 "$file.new" | grep -qaxE '[0-9a-f]{40}'; then
+if grep -qaxE '[0-9a-f]{40}' < <(as_user "$SERVER_USER" tail -c 40 "$file.new"); then
     as_user "$SERVER_USER" truncate -s -40 "$file.new" || exit
 fi
 as_user "$SERVER_USER" mv "$file.new" "$file"
