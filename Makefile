@@ -1,4 +1,4 @@
-# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-hosts | test-all | test-wheel | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
+# make install | demo | unit | unit-newest | docs | site | translations | check | test | test-hosts | test-all | test-wheel | histories | sweep | bench | dist | lock | newest | clean. Needs Python 3.15 or later, and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -16,8 +16,8 @@ install: $(VENV)/.installed
 
 # Debian's Python comes without the part that makes virtual environments; root can add it.
 $(VENV)/.installed: $(LOCK) pyproject.toml src/redkeep/__init__.py translations/zh_CN.po
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-		echo "Python 3.11 or later is needed, and $(PYTHON) is older: make PYTHON=python3.12" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
+		echo "Python 3.15 or later is needed, and $(PYTHON) is older: make PYTHON=python3.15" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { \
 		if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
 			sh tests/install-packages.sh python3-venv; \

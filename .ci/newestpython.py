@@ -25,7 +25,7 @@ def version_of(program: Path) -> tuple[int, ...]:
     try:
         done = subprocess.run([program, "-c", PROBE], capture_output=True, text=True, check=True, timeout=60)
         return tuple(map(int, done.stdout.split()))
-    except (OSError, ValueError, subprocess.SubprocessError):
+    except OSError, ValueError, subprocess.SubprocessError:
         return ()
 
 

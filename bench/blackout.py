@@ -85,7 +85,7 @@ class Writers:
                     key, sent = f"{{{tag}}}{self.run}.{next(self.numbers)}", time.time()
                     try:
                         client.set(key, "x")
-                    except (RedisError, OSError):
+                    except RedisError, OSError:
                         continue
                     self.writes.append(Write(key, server, sent, time.time()))
                     pause = 0.03

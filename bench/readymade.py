@@ -100,6 +100,6 @@ def _is_healthy(client: Redis) -> bool:
     try:
         linked = client.info("replication").get("master_link_status", "up") == "up"
         state, lines = repr(client.cluster("INFO")), repr(client.cluster("NODES"))
-    except (RedisError, OSError):
+    except RedisError, OSError:
         return False
     return linked and "'cluster_state': 'ok'" in state and "disconnected" not in lines

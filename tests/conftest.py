@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import atexit
 import gc
 import os
@@ -51,17 +50,6 @@ os.environ["RCLONE_CONFIG"] = os.devnull
 # Collect garbage less often, as the command line does, to save CPU time.
 gc.set_threshold(50_000, 20, 20)
 
-
-def _parse_without_collecting(*arguments, parse=ast.parse, **options):
-    """In early releases of Python 3.11, a parse fails if a finalizer parses meanwhile, as a logged traceback does."""
-    gc.disable()
-    try:
-        return parse(*arguments, **options)
-    finally:
-        gc.enable()
-
-
-ast.parse = _parse_without_collecting
 
 # Accepted SSH host keys are stored there. The folder is created only if a test accepts one.
 _STATE_HOME = Path(tempfile.gettempdir(), f"redkeep-test-state-{uuid.uuid4().hex}")

@@ -21,22 +21,18 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests/releases takes the earlier releases from git
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - run: make test
       - uses: actions/upload-artifact@v4
         if: always()
         with:
-          name: evidence-test-${{ matrix.python }}-${{ github.run_attempt }}
+          name: evidence-test-${{ github.run_attempt }}
           path: |
             build/evidence
             build/durations
@@ -47,7 +43,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /root/.cache
     env:
       REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab # a volume, because the hosts' disks are overlays
@@ -71,7 +67,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: python:3.14-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /root/.cache
     env:
       REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab
@@ -84,8 +80,8 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --system --add safe.directory "$PWD"
-      - run: sh tests/install-packages.sh python3-venv default-jdk-headless maven golang npm
-      - run: make test-all PART=${{ matrix.part }}/12 PYTHON=/usr/bin/python3 NEWEST_PYTHON=/usr/local/bin/python3
+      - run: sh tests/install-packages.sh default-jdk-headless maven golang npm
+      - run: make test-all PART=${{ matrix.part }}/12
       - uses: actions/upload-artifact@v4
         if: always()
         with:
@@ -101,7 +97,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     container:
-      image: python:3.14-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /root/.cache
     env:
       REDKEEP_LAB_CACHE: /root/.cache/redkeep-lab
@@ -130,7 +126,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: make install PYTHON="$(command -v python)"
       - run: sudo .venv/bin/python .ci/realrepository.py
 
@@ -141,7 +137,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: make site dist
       - uses: actions/upload-artifact@v4
         with:

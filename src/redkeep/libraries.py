@@ -85,6 +85,6 @@ def _uv_tool_command(receipt: Path, package: str) -> list[str]:
         if any(other.keys() - {"name", "specifier"} for other in others):
             return []
         packages = [*(other["name"] + other.get("specifier", "") for other in others), package]
-    except (OSError, ValueError, KeyError, ImportError):
+    except OSError, ValueError, KeyError, ImportError:
         return []
     return ["uv", "tool", "install", *(word for name in packages for word in ("--with", name)), source]

@@ -5,10 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from typing import Any, TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
+from typing import Any
 
 
 @contextlib.asynccontextmanager
@@ -29,12 +26,16 @@ class Ahead:
     def __init__(self) -> None:
         self._calls: list[tuple[object, asyncio.Task[Any]]] = []
 
-    def begin(self, call: Callable[[*Arguments], Coroutine[Any, Any, Any]], *arguments: *Arguments) -> None:
+    def begin[*Arguments](
+        self, call: Callable[[*Arguments], Coroutine[Any, Any, Any]], *arguments: *Arguments
+    ) -> None:
         task = asyncio.create_task(call(*arguments))
         task.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio would log it
         self._calls.append(((call, arguments), task))
 
-    async def take(self, call: Callable[[*Arguments], Coroutine[Any, Any, T]], *arguments: *Arguments) -> T:
+    async def take[*Arguments, T](
+        self, call: Callable[[*Arguments], Coroutine[Any, Any, T]], *arguments: *Arguments
+    ) -> T:
         """Returns the result of this call. Makes the call now, unless it has begun with equal arguments."""
         for index, (begun, _) in enumerate(self._calls):
             if begun == (call, arguments):

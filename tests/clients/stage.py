@@ -135,7 +135,7 @@ class Stage:
                     start <= slot <= end and node_id in [str(n[2]) for n in owners[:1]]
                     for start, end, *owners in server.execute_command("CLUSTER", "SLOTS")
                 )
-        except (RedisError, OSError):
+        except RedisError, OSError:
             return False
 
     @contextmanager

@@ -22,6 +22,7 @@ from typing import IO, Any
 
 from tests.lab.stopwatch import Stopwatch
 from tests.preloaded import Process
+from tests.releases.libraries import SUFFIX, add_libraries
 
 from .places import Place
 from .verdicts import Violation
@@ -75,14 +76,14 @@ def source_of(commit: str) -> Path:
     """Returns the folder with the Python package of a commit. The empty name is this working tree."""
     if not commit:
         return ROOT / "src"
-    folder = ROOT / "build/histories/commits" / commit
+    folder = ROOT / "build/histories/commits" / f"{commit}-{SUFFIX}"
     if not folder.exists():
         folder.parent.mkdir(parents=True, exist_ok=True)
         archive = subprocess.run(["git", "archive", commit, "src"], cwd=ROOT, capture_output=True, check=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as temporary:
             with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-                files.extraction_filter = getattr(tarfile, "data_filter", None)
                 files.extractall(temporary)
+            add_libraries(Path(temporary, "src"))
             if not folder.exists():
                 Path(temporary, "src").rename(folder)
     return folder

@@ -43,7 +43,7 @@ class Connection:
         try:
             if login.password:
                 self.call("AUTH", *filter(None, [login.user]), login.password)
-        except (OSError, Refused):
+        except OSError, Refused:
             self.close()
             raise
 
@@ -97,6 +97,6 @@ def info(address: Address, login: Login, timeout: float = 2) -> dict[str, str]:
     """Returns INFO, or nothing if the server does not give it."""
     try:
         text = ask(address, login, "INFO", timeout=timeout)
-    except (OSError, Refused):
+    except OSError, Refused:
         return {}
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)

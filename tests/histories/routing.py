@@ -74,7 +74,7 @@ class Router:
                 if not errors or errors[0][0] not in ("MOVED", "ASK") or not isinstance(replies[-1], Refused):
                     break
                 address, asking = address_of(errors[0][2]), [["ASKING"]] * (errors[0][0] == "ASK")
-        except (OSError, Refused):
+        except OSError, Refused:
             self.close()
             raise
         if any(error[0] in ("READONLY", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS") for error in errors):
@@ -87,7 +87,7 @@ class Router:
         """Whether this number of replicas confirms the last ``send``. WAIT counts only on the same connection."""
         try:
             return self._last.call("WAIT", replicas, milliseconds) >= replicas
-        except (OSError, Refused):
+        except OSError, Refused:
             self.close()
             return False
 

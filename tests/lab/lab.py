@@ -21,7 +21,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 from tests import traces
 
@@ -41,8 +41,6 @@ from .setup import Setup
 from .ssh import Ssh
 from .tenants import Tenants
 from .ubuntu import Ubuntu
-
-T = TypeVar("T")
 
 _PREFIX = "redkeep-lab-"
 _POOR_MBIT, _POOR_ROUND_TRIP_MS = 2, 30
@@ -199,7 +197,7 @@ class Lab:
         """Returns the path of the network namespace of the client or of a host."""
         return network_path(self._init_pid, where)
 
-    def call(self, function: Callable[[], T], where: str = CLIENT) -> T:
+    def call[T](self, function: Callable[[], T], where: str = CLIENT) -> T:
         """Calls a function on a thread in the network of the client or of a host."""
         return call_in_network(self.network_of(where), function)
 

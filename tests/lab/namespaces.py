@@ -8,9 +8,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Thread
-from typing import TypeVar
-
-T = TypeVar("T")
 
 #: Run in a namespace, it gives those that are made from there the TCP hash table of a small server (Linux 6.1 and later).
 #: Otherwise they share this machine's large table, which each reader of /proc/net/tcp scans whole.
@@ -53,7 +50,7 @@ def network(path: Path) -> Iterator[None]:
         os.close(original)
 
 
-def call_in_network(path: Path, function: Callable[[], T]) -> T:
+def call_in_network[T](path: Path, function: Callable[[], T]) -> T:
     """Calls the function on a new thread in a network namespace, and passes on its result or exception."""
     results: list[T] = []
     failures: list[BaseException] = []

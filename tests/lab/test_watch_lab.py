@@ -12,7 +12,7 @@ from redkeep.watch import history
 from . import Lab
 from .conftest import LabFactory
 from .site import NAME, Site, eventually
-from .watcher import UNIT, Watcher
+from .watcher import PYTHON, UNIT, Watcher
 
 pytestmark = [pytest.mark.timeout(500)]
 
@@ -44,7 +44,7 @@ def test_watch_service_reports_a_lost_host(fresh_lab: LabFactory, tmp_path: Path
     assert stopped.strip() == "inactive"
 
     watcher.exec(f"systemctl start {UNIT}")
-    second = "cd /root && python3 -m redkeep watch {} 2>&1"
+    second = f"cd /root && {PYTHON} -m redkeep watch {{}} 2>&1"
     assert "journalctl -f" in watcher.exec(second.format(""), check=False)
     advice = watcher.exec(second.format("--page 7777"), check=False).rpartition(": redkeep ")[2]
     assert "http://127.0.0.1:7777" in watcher.redkeep(advice.strip())

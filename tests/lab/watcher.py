@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import sys
 import sysconfig
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,8 @@ from . import Lab
 from .site import NAME, Site
 
 UNIT = f"redkeep-watch-{NAME}"
+#: The host's own Python is too old for Redkeep.
+PYTHON = Path("/opt/python/bin/python3")
 _RECEIVER = """
 import http.server
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -26,13 +29,25 @@ http.server.HTTPServer(("127.0.0.1", 8000), Handler).serve_forever()
 """
 
 
+def _copy_python(prefix: Path) -> Path:
+    """Copies the Python that runs the tests, with its shared libraries. Returns its folder for packages."""
+    standard = Path(sysconfig.get_path("stdlib"))
+    left_out = shutil.ignore_patterns("test", "site-packages", "config-*")
+    shutil.copytree(standard, prefix / "lib" / standard.name, ignore=left_out)
+    for library in standard.parent.glob("*.so*"):
+        shutil.copy(library, prefix / "lib", follow_symlinks=False)
+    (prefix / "bin").mkdir()
+    shutil.copy(sys.executable, prefix / "bin" / PYTHON.name)
+    return prefix / "lib" / standard.name / "site-packages"
+
+
 class Watcher:
     """Runs the watch service on one host. ``site`` must be deployed with ``alerts: {to: [{env: SHOP_ALERTS}]}``."""
 
     def __init__(self, lab: Lab, site: Site, host: str) -> None:
         self._lab, self.host = lab, host
         self.root = lab.root_of(host)
-        packages = self.root / "usr/local/lib/python3.11/dist-packages"
+        packages = _copy_python(self.root / PYTHON.parents[1].relative_to("/"))
         shutil.copytree(
             sysconfig.get_path("purelib"),
             packages,
@@ -53,7 +68,7 @@ class Watcher:
         return str(self._lab.exec(self.host, command, check=check, timeout=120).stdout)
 
     def redkeep(self, arguments: str) -> str:
-        command = f"cd /root && SHOP_ALERTS=json://127.0.0.1:8000 python3 -m redkeep {arguments}"
+        command = f"cd /root && SHOP_ALERTS=json://127.0.0.1:8000 {PYTHON} -m redkeep {arguments}"
         return self.exec(f"{command} || {{ journalctl -q -o cat -n 40 -u {UNIT}; false; }}")
 
     @property

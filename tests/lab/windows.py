@@ -99,7 +99,7 @@ class Writer:
                 try:
                     client.set(key, key)
                     self.written[key] = time.monotonic()
-                except (RedisError, RedisClusterException, OSError):
+                except RedisError, RedisClusterException, OSError:
                     time.sleep(0.02)
                 if self._stop.wait(0.004):
                     self._ended = time.monotonic()

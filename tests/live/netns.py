@@ -15,13 +15,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
 from tests.lab.namespaces import call_in_network
-
-T = TypeVar("T")
 
 #: Addresses from a range reserved for documentation, on the namespace's loopback interface.
 PUBLIC, ALSO_PUBLIC = "203.0.113.11", "203.0.113.12"
@@ -32,7 +29,7 @@ needs_network = pytest.mark.skipif(
 )
 
 
-def in_public_network(body: Callable[[], T], *addresses: str) -> T:
+def in_public_network[T](body: Callable[[], T], *addresses: str) -> T:
     """Calls ``body`` in a new network namespace, which child processes inherit. It has ``addresses``, if given."""
     sleeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
     try:

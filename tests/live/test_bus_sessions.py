@@ -37,7 +37,7 @@ class Session:
             try:
                 with self.context.wrap_socket(plain, session=self.session) as connection:
                     return bool(connection.session_reused)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return False
 
 
@@ -96,7 +96,7 @@ def can_reconnect(port: int, folder: Path) -> bool:
                 connection.sendall(b"PING\r\n")
                 assert connection.recv(100) == b"+PONG\r\n"
                 session = connection.session
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
     return True
 

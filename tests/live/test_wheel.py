@@ -46,9 +46,9 @@ class User:
         """Returns a Python that this user may run. Root's own may be in root's home folder."""
         for python in (os.path.realpath(sys.executable), "/usr/bin/python3"):
             with suppress(OSError):
-                if self(python, "-c", "import tomllib").status == 0:
+                if self(python, "-c", "import sys; sys.exit(sys.version_info < (3, 15))").status == 0:
                     return python
-        pytest.skip("needs a Python 3.11 that other users may run")
+        pytest.skip("needs a Python 3.15 that other users may run")
 
     def own_home(self) -> None:
         if self.ids:

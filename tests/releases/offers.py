@@ -34,7 +34,10 @@ def _commands(command: Any, words: str) -> Iterator[str]:
     for param in command.params:
         for option in [] if param in arguments else [*param.opts, *param.secondary_opts]:
             yield f"command{words} {option}"
-            yield from (f"command{words} {option} {choice}" for choice in getattr(param.type, "choices", ()))
+            kind = getattr(param, "type_descriptor", None) or param.type  # releases have an earlier Typer
+            yield from (
+                f"command{words} {option} {choice}" for choice in getattr(kind, "choices", None) or ()
+            )
     if hasattr(command, "commands"):
         for file in SOURCE.glob("cli/commands/*") if not words else ():
             command.get_command(None, file.stem)  # commands are loaded on demand

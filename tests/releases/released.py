@@ -20,6 +20,7 @@ from tests.cli import CliResult, Redkeep
 from tests.conftest import ROOT
 from tests.lab.namespaces import call_in_network
 from tests.live.server_sources import cache_folder
+from tests.releases.libraries import SUFFIX, add_libraries
 
 #: The first three call themselves 0.1.0. The third stores format 1 too, with further kinds of record. The fourth is
 #: 0.2.0, which also records the keys of the applied file. The fifth is 0.3.0, which added ``update``. The sixth
@@ -30,18 +31,18 @@ FORMAT_0, FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE, WITH_MODULES, WITH_WINDOW
 
 def source_of(commit: str) -> Path:
     """Returns the folder with the commit's Python package. Skips the test in a shallow clone or a source archive."""
-    folder = cache_folder() / f"redkeep-{commit}"
+    folder = cache_folder() / f"redkeep-{commit}-{SUFFIX}"
     if not folder.exists():
         try:
             command = ["git", "archive", commit, "src"]
             offline = os.environ | {"GIT_NO_LAZY_FETCH": "1"}  # a partial clone must not start downloads
             archive = subprocess.run(command, cwd=ROOT, env=offline, capture_output=True, check=True).stdout
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             pytest.skip(f"needs the commit {commit}: git fetch --unshallow")
         with tempfile.TemporaryDirectory(dir=cache_folder()) as temporary:
             with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-                files.extraction_filter = getattr(tarfile, "data_filter", None)
                 files.extractall(temporary)
+            add_libraries(Path(temporary, "src"))
             _publish(Path(temporary, "src"), folder)
     return folder
 

@@ -44,9 +44,7 @@ def run(*command: str | Path, text: str | None = None) -> str:
 
 
 def unpack(archive: Path, destination: Path) -> None:
-    """Unpacks a tar file. New Pythons warn without a filter, but Debian 12's 3.11.2 lacks ``extractall(filter=)``."""
     with tarfile.open(archive) as opened:
-        opened.extraction_filter = getattr(tarfile, "data_filter", None)
         opened.extractall(destination)
 
 

@@ -67,7 +67,7 @@ def value_at(file: Any, path: KeyPath) -> Any:
     try:
         for part in path:
             file = file[part]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return None
     return file
 

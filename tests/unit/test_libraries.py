@@ -41,7 +41,14 @@ UNDOCUMENTED = {
     "hiredis": {"the function pack_command"},
     "pyyaml": {"class(yaml.BaseLoader)", "the index of a mark"},
     "typer": {
-        *("typer._click.formatting", "typer._completion_shared", "typer.core", "typer.main"),
+        *(
+            "typer._click.formatting",
+            "typer._coercion",
+            "typer._completion_shared",
+            "typer.core",
+            "typer.main",
+        ),
+        "the type_descriptor and the _runtime_param of a parameter",
         *("class(TyperCommand)", "class(TyperGroup)", "class(HelpFormatter)"),
     },
     "uvicorn": {"the sockets of Server.serve"},

@@ -242,7 +242,7 @@ async def deliver(folder: Path, pause_s: int, lines: str) -> bool:
             delivery = _Delivery(
                 settings, Phrases(stored.language), look, ledger, marks, relay, folder / "failing"
             )
-            await asyncio.gather(*map(delivery.serve, urls, urls.values()))
+            await asyncio.gather(*map(delivery.serve, urls, urls.values(), strict=False))
         is_blamed = any([await marks.was_sent(recipient, delivery.cannot_send) for recipient in urls])
     ledger.prune(urls, time.time())
     is_done = not any(map(ledger.owed_to, urls))

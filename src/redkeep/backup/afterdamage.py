@@ -26,7 +26,7 @@ async def later_backup(deployment: Session, state: State, salvaged: int) -> tupl
             if deployment.spec.backup is None or await read_owner(deployment) is None:
                 return "", None
             periods = (await catalog_of(deployment, state, needs_chains=True)).history
-    except (RedkeepError, TimeoutError):
+    except RedkeepError, TimeoutError:
         command = Run("backup list")
         return tr("The backups might have more, but cannot be read now: {command}", command=command), command
     choices = {

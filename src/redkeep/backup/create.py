@@ -144,7 +144,7 @@ async def _take_from(
         return await take_snapshots(script_on(deployment, host), folders, largest, id_, kind, emit)
 
     hosts = by_key((node.host, node) for node in sources)
-    results = await asyncio.gather(*map(take_on, hosts, hosts.values()), return_exceptions=True)
+    results = await asyncio.gather(*map(take_on, hosts, hosts.values(), strict=False), return_exceptions=True)
     raise_first_error(results)
     installations = [each for ids in results if isinstance(ids, list) for each in ids]
     return await stored_backup(script_on(deployment, sources[0].host), id_, installations)

@@ -241,7 +241,7 @@ def main(lines: "Iterator[str]") -> None:
                 pipe.send((request["seconds"], request["rate"] / processes))
             results = receive_all(pipes)
             server_cpu, elapsed = cpu_seconds(control) - server_cpu, CLOCK() - began
-            counts, utilizations, worker_latencies, worker_delays = zip(*results)  # noqa: B905 (Python 3.6)
+            counts, utilizations, worker_latencies, worker_delays = zip(*results)
             operations = sum(counts)
             latencies = sorted(value for values in worker_latencies for value in values)
             report = {

@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import Any, cast
 
 import typer
+from typer._coercion import bool_flag_type_descriptor
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
+from redkeep.cli.conversion import Conversion, type_name
 from redkeep.cli.output import CommandLineError, out, out_verbatim
 from redkeep.cli.translatedhelp import TranslatingFormatter, summary
 from redkeep.messages import tr
@@ -121,13 +123,20 @@ class Command(_TranslatedHelp, TyperCommand):
         super().__init__(*args, **settings)
         text = "Show every step, and the Python traceback of an error."
         self.params.append(
-            TyperOption(param_decls=["-v", "--verbose"], is_flag=True, expose_value=False, help=text)
+            TyperOption(
+                param_decls=["-v", "--verbose"],
+                type_descriptor=bool_flag_type_descriptor(),
+                is_flag=True,
+                default=False,
+                expose_value=False,
+                help=text,
+            )
         )
-        for param in self.params:
+        for param in cast(list[Any], self.params):
             name = max(param.opts, key=len).lstrip("-").upper()
-            param.metavar = param.metavar or _METAVARS.get(param.type.name, name)
-            if param.type.name == "choice":
-                cast(Any, param.type).case_sensitive = False
+            param.metavar = param.metavar or _METAVARS.get(type_name(param), name)
+            param.type_descriptor.parameter_info.case_sensitive = False
+            param._runtime_param = Conversion()
 
     def invoke(self, ctx: Any) -> Any:
         from redkeep.cli.subject import subject_of
@@ -136,7 +145,11 @@ class Command(_TranslatedHelp, TyperCommand):
         return super().invoke(ctx)
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
-        return [piece.strip("{}") for piece in super().collect_usage_pieces(ctx)]
+        arguments = [param for param in self.params if param.param_type_name == "argument"]
+        return ["[OPTIONS]"] + [
+            str(each.metavar) if each.required or str(each.metavar).startswith("[") else f"[{each.metavar}]"
+            for each in arguments
+        ]
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Lists the arguments and options. Typer would print a range as ``1<=x<=9``, and break lines at hyphens."""
@@ -144,7 +157,8 @@ class Command(_TranslatedHelp, TyperCommand):
         for param in self.get_params(ctx):
             if record := param.get_help_record(ctx):
                 title = getattr(param, "rich_help_panel", None) or f"{param.param_type_name.capitalize()}s"
-                sections.setdefault(title, []).append((record[0], _description(param)))
+                name = param.metavar if param.param_type_name == "argument" else record[0]
+                sections.setdefault(title, []).append((str(name), _description(param)))
         for title, rows in sections.items():
             if not rows:
                 continue
@@ -186,8 +200,8 @@ class Command(_TranslatedHelp, TyperCommand):
 def _description(param: Any) -> str:
     """Returns the help of an argument or option, followed by its range and default. An empty default is left out."""
     text = tr(str(param.help))
-    if getattr(param.type, "max", None):
-        text += tr(" Range: {least:g} to {most:g}.", least=param.type.min, most=param.type.max)
+    if param.max:
+        text += tr(" Range: {least:g} to {most:g}.", least=param.min, most=param.max)
     if param.required:
         return text + tr(" Required.")
     return text + tr(" Default: {value}.", value=param.default) if param.default else text

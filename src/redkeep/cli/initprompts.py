@@ -307,7 +307,7 @@ def _ask_store(hosts: tuple[dict[str, str], ...]) -> str:
     err("\n" + wrapped(_STORE_QUESTION))
     err(wrapped(own.format(name=host["name"], login=host["ssh"])))
     prompt = translated(tr("Backup store (Enter to skip)"))
-    while answer := typer.prompt(prompt, "", show_default=False, err=True).strip():
+    while answer := typer.prompt(prompt, "", show_default=False, err=True, value_proc=str).strip():
         for each in hosts:
             if answer.lower() in (each["name"], each["ssh"], *(["witness"] if "witness" in each else [])):
                 return store_on(each, hosts)
@@ -408,7 +408,9 @@ def _ask(
     from redkeep.model.typedtext import plain, without_broken_characters
 
     while True:
-        answer = plain(without_broken_characters(str(typer.prompt(translated(question), default, err=True))))
+        answer = plain(
+            without_broken_characters(typer.prompt(translated(question), default, err=True, value_proc=str))
+        )
         if (word := _CHINESE_ANSWERS.get(answer.removesuffix("模式"), "")) in (*choices, *words):
             return word
         matches = [c for c in choices if c.startswith(answer.lower())] if choices else [answer]

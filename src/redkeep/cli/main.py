@@ -75,7 +75,7 @@ def _run_command(arguments: list[str]) -> int:
         if status == INTERRUPTED:  # Typer turns KeyboardInterrupt into this status
             raise KeyboardInterrupt
         return status
-    except (OutputClosed, OutputError):
+    except OutputClosed, OutputError:
         raise
     except CommandLineError as error:
         return _report(error, as_json, verbose=False)

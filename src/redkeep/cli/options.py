@@ -6,14 +6,12 @@ import inspect
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import typer
 
 from redkeep.cli.inputs import DEFAULT_FILE as DEFAULT_FILE
 from redkeep.cli.inputs import default_file, read_password
-
-T = TypeVar("T")
 
 
 def or_yml(file: Path) -> Path:
@@ -144,7 +142,7 @@ def _access_from_options(
 FROM_OPTIONS: Any = None
 
 
-def with_login_options(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
+def with_login_options[T](*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
     """Returns a decorator that gives a command the login options above, except those named in ``left_out``.
 
     The command receives their values as one ``Access``, in its parameter ``access``. Typer reads the options from a

@@ -10,7 +10,7 @@ import sys
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from redkeep.cli.colours import Colours, coloured
 from redkeep.errors import RedkeepError, UsageError
@@ -19,8 +19,6 @@ from redkeep.messages.columns import left, width, wrap_wide
 from redkeep.messages.language import CHINESE, ENGLISH, WITH_TRANSLATIONS, language
 from redkeep.messages.text import advised, commands_of, concatenated, map_commands, split_at_commands
 from redkeep.messages.translation import translated
-
-T = TypeVar("T")
 
 
 class CommandLineError(UsageError):
@@ -88,7 +86,7 @@ def _with_argv(value: Any) -> Any:
     return result
 
 
-def show(result: T, json: bool, text: Callable[[T], str], colours: Colours | None = None) -> None:
+def show[T](result: T, json: bool, text: Callable[[T], str], colours: Colours | None = None) -> None:
     """Prints a result as text or as JSON. For JSON, the result must be a dict or have ``as_json()``."""
     if json:
         out_json(result if isinstance(result, dict) else result.as_json())  # type: ignore[attr-defined]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
@@ -11,7 +11,6 @@ from redkeep.messages import tr
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
 
-T = TypeVar("T")
 
 #: Exit status of a command that did only a part of its work.
 INCOMPLETE = 1
@@ -21,7 +20,7 @@ ERRORS_FOUND = 3
 _IDLING = ("watch", "top", "demo", "cli")
 
 
-def run(
+def run[T](
     use_case: Callable[[Approve, Emit], Coroutine[Any, Any, T]],
     *,
     yes: bool = False,

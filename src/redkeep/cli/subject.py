@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
+from redkeep.cli.conversion import type_name
 from redkeep.cli.inputs import PASSWORD_VARIABLES, default_file
 from redkeep.model.advice import Subject, Word
 
@@ -24,7 +25,7 @@ def subject_of(ctx: Any) -> Subject:
         if value and name.startswith("--") and ctx.get_parameter_source(param.name).name == "COMMANDLINE":
             words: list[Word] = []
             for each in value if param.multiple else [value]:
-                is_path = param.type.name == "path" and str(each) != "-"
+                is_path = type_name(param) == "path" and str(each) != "-"
                 words += [name] if param.is_flag else [name, Path(each) if is_path else str(each)]
             options[name] = tuple(words)
     typed = ctx.params.get(_TARGETS.get(command, "")) or ()

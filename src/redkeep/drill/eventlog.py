@@ -61,7 +61,7 @@ async def _poll_role(deployment: Session, node: DesiredNode, log: EventLog) -> N
                 client = client or await deployment.fleet.new_client(node, timeout=TIMEOUT)
                 reply = await client.call("ROLE")
                 role = _ROLES.get(reply[0], reply[0].decode())
-            except (RedkeepError, OSError):
+            except RedkeepError, OSError:
                 if client is not None:
                     client.close()
                 client, role = None, "unreachable"
@@ -89,7 +89,7 @@ async def _subscribe(deployment: Session, node: DesiredNode, log: EventLog) -> N
                     if isinstance(message, list) and message[0] == b"pmessage":
                         _, _, channel, text = message
                         log.add(node.name, f"{channel.decode()} {text.decode(errors='replace')}"[:120])
-        except (RedkeepError, OSError):
+        except RedkeepError, OSError:
             if not unreachable:
                 log.add(node.name, "stopped answering")
             unreachable = True

@@ -53,7 +53,7 @@ class RunningCommand:
         try:
             async with asyncio.timeout(timeout):
                 line: bytes = await self._process.stdout.readline()
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             return ""
         return line.decode(errors="replace").rstrip("\n")
 
@@ -86,7 +86,7 @@ class RunningCommand:
             self._process.stdin.close()
             async with asyncio.timeout(GRACE_SECONDS):
                 await self._process.wait()
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             with suppress(TimeoutError, OSError):  # OSError means that the command has ended meanwhile
                 self._process.terminate()
                 # asyncio prints a warning if a local process outlives the event loop

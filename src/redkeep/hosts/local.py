@@ -65,7 +65,7 @@ class LocalHost(Host):
         """Opens it as the current user."""
         try:
             return await asyncio.open_unix_connection(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             raise ConnectionRefusedError from None
         except PermissionError:
             raise SocketDenied from None

@@ -129,7 +129,7 @@ def _from_openssh(destination: Destination, options: list[str]) -> _Keywords | N
             check=True,
             timeout=_TIMEOUT_SECONDS,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     keywords: _Keywords = {}
     for line in os.fsdecode(printed.stdout).splitlines():
@@ -178,7 +178,7 @@ def _from_library(destination: Destination, files: Sequence[Path]) -> _Keywords:
 def _local_user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         raise ValueError(tr("this user has no name: set the variable USER")) from None
 
 

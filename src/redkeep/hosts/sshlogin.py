@@ -193,7 +193,7 @@ class Login:
             client.after_keys = after_keys
             try:
                 connection = await self._with_password(secret, client)
-            except (asyncssh.ConnectionLost, ConnectionResetError):
+            except asyncssh.ConnectionLost, ConnectionResetError:
                 if not client.methods or client.password:
                     raise
                 # sshd waits only two minutes for a login, and the operator has taken longer.

@@ -6,12 +6,10 @@ If a session is lost, asyncssh raises its own errors from every stream, and thos
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from redkeep.hosts.sshlibrary import asyncssh
 from redkeep.messages import tr
-
-T = TypeVar("T")
 
 
 class SshStream:
@@ -24,13 +22,16 @@ class SshStream:
         return getattr(self._stream, name)
 
     async def read(self, size: int = -1) -> bytes:
-        return await _translated(self._stream.read(size))
+        data: bytes = await _translated(self._stream.read(size))
+        return data
 
     async def readline(self) -> bytes:
-        return await _translated(self._stream.readline())
+        data: bytes = await _translated(self._stream.readline())
+        return data
 
     async def readexactly(self, size: int) -> bytes:
-        return await _translated(self._stream.readexactly(size))
+        data: bytes = await _translated(self._stream.readexactly(size))
+        return data
 
     async def drain(self) -> None:
         await _translated(self._stream.drain())
@@ -47,7 +48,7 @@ class SshProcess:
         return getattr(self._process, name)
 
 
-async def _translated(work: Awaitable[T]) -> T:
+async def _translated[T](work: Awaitable[T]) -> T:
     try:
         return await work
     except asyncssh.Error as error:

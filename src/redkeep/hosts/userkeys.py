@@ -119,7 +119,7 @@ def unlock(file: Path, passphrase: str) -> bool:
 
     try:
         _unlocked[file] = asyncssh.read_private_key(file, passphrase)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -143,7 +143,7 @@ def _repacked(archive: Path) -> bytes:
     try:
         with zipfile.ZipFile(archive) as zipped:
             program = zipped.read(next(n for n in zipped.namelist() if posixpath.basename(n) == "rclone"))
-    except (zipfile.BadZipFile, StopIteration):
+    except zipfile.BadZipFile, StopIteration:
         raise EngineError(tr("the downloaded archive has no program rclone")) from None
     packed, folder, file = io.BytesIO(), tarfile.TarInfo("bin"), tarfile.TarInfo("bin/rclone")
     folder.type, folder.mode, file.mode, file.size = tarfile.DIRTYPE, 0o755, 0o755, len(program)

@@ -17,7 +17,7 @@ import shlex
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
@@ -59,7 +59,6 @@ _ERROR_LINE = re.compile(
     r"\berror\b:|fatal error|undefined reference|cannot find -l|No space left|not found|Killed|\[err\]|No such file|Stop\.$"
 )
 
-_T = TypeVar("_T")
 #: The running tasks of ``_once``.
 _shared: dict[Hashable, asyncio.Future[Any]] = {}
 
@@ -137,12 +136,12 @@ async def install(job: Installation) -> Installed:
     return await _build_here(job)
 
 
-async def _once(key: Hashable, work: Callable[[], Awaitable[_T]]) -> _T:
+async def _once[T](key: Hashable, work: Callable[[], Awaitable[T]]) -> T:
     """Runs ``work``, unless it already runs for this key. All callers get its result or its error."""
     if key not in _shared:
         _shared[key] = asyncio.ensure_future(work())
         _shared[key].add_done_callback(lambda _: _shared.pop(key))
-    result: _T = await _shared[key]
+    result: T = await _shared[key]
     return result
 
 

@@ -63,5 +63,5 @@ async def download(
 async def _read(stream: asyncio.StreamReader) -> bytes:
     try:
         return await asyncio.wait_for(stream.read(CHUNK), _STALL_SECONDS)
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         return b""

@@ -101,5 +101,5 @@ async def _live_log(
             source = KeptCopy(node.host, node.number, node.paths.data, files=sizes)
             found = data_sets(await download(host, user, source, Path(folder), emit))
             return await asyncio.to_thread(read_log, found[0], keys) if found else WriteLog()
-    except (HostError, OSError):
+    except HostError, OSError:
         return WriteLog()

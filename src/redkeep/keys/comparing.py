@@ -194,7 +194,7 @@ async def differences(
         read_values(node.client, infos, features.on(node)),
         target.retry_redirects(lambda: target.ask_owners([info.key for info in infos], read_target)),
     )
-    return list(map(_difference, infos, source_values, target_keys))
+    return list(map(_difference, infos, source_values, target_keys, strict=False))
 
 
 def _difference(info: KeyInfo, value: HashedValue | None, target: _TargetKey) -> str:

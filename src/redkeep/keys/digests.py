@@ -111,7 +111,9 @@ async def _mismatches(source: Primary, target: Primaries, keys: list[bytes], scr
         return keys
     by_owner = [[keys[i] for i in indexes] for _, indexes in owners]
     ordered = list(chain.from_iterable(by_owner))
-    ours, *parts = await asyncio.gather(*map(partial(_digests, script), nodes, [ordered, *by_owner]))
+    ours, *parts = await asyncio.gather(
+        *map(partial(_digests, script), nodes, [ordered, *by_owner], strict=False)
+    )
     theirs = list(chain.from_iterable(parts))
     if ours == theirs and None not in ours:
         return []

@@ -36,7 +36,7 @@ def _swaps_in_time() -> bool:
     """The same rule as in ``read_free`` of memoryguard.sh."""
     try:
         return int(SWAPPINESS.read_text(encoding="ascii")) > 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -14,6 +14,6 @@ def limit_memory(limit_bytes: int) -> bool:
     limit = limit_bytes if hard == resource.RLIM_INFINITY else min(limit_bytes, hard)
     try:
         resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     return True

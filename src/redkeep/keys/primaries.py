@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
 from redkeep.messages import tr
@@ -48,7 +47,6 @@ REDIRECTED = frozenset({"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"})
 _MAX_ATTEMPTS, _RETRY_SECONDS = 100, 0.1
 #: The number of databases that are tried if INFO does not list them. Managed services have up to 256.
 _MAX_DATABASES = 256
-T = TypeVar("T")
 
 
 class LoginError(WireError):
@@ -158,7 +156,7 @@ class Primaries:
             groups[self.slots[slot]].append(i)
         return [(node, indexes) for node, indexes in zip(self.nodes, groups, strict=True) if indexes]
 
-    async def ask_owners(
+    async def ask_owners[T](
         self, keys: Sequence[bytes], ask: Callable[[Primary, list[int]], Awaitable[Sequence[T]]]
     ) -> list[T]:
         """Calls ``ask(node, indexes)`` concurrently for each node that owns some of these keys.
@@ -207,7 +205,7 @@ class Primaries:
                 raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
 
-    async def retry_redirects(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def retry_redirects[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Returns the result of ``work``. After a redirect, looks up the slots' owners and calls ``work`` again."""
         for _ in range(_MAX_ATTEMPTS):
             try:

@@ -224,7 +224,7 @@ async def _copy_entries(
 
 async def _copy_counters(target: Client, temporary: bytes, stream: Info, *, counters: bool) -> None:
     """Sets the last ID, the counters and the settings, as they were when the copy began."""
-    set_id = ["XSETID", temporary, stream[b"last-generated-id"]]
+    set_id: list[Any] = ["XSETID", temporary, stream[b"last-generated-id"]]
     added, deleted = stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id")
     if counters and added is not None and deleted is not None:
         set_id += ["ENTRIESADDED", added, "MAXDELETEDID", deleted]

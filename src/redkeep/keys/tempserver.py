@@ -384,7 +384,7 @@ async def _wait_until_loaded(server: TemporaryServer, emit: Emit) -> None:
         try:
             client = await server.client() if client is None or client.closed else client
             info = replies.info(await client.call("INFO"))
-        except (NodeUnreachable, ReplyError):  # the server does not listen yet, or has exited
+        except NodeUnreachable, ReplyError:  # the server does not listen yet, or has exited
             return False
         if "1" not in (info.get("loading"), info.get("async_loading")):
             return True

@@ -73,7 +73,7 @@ def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
         return text
     try:
         filled = _Filler(entries, limit).vformat(translation, (), text.values) if text.values else translation
-    except (LookupError, ValueError):  # a wrong translation must not hide the message
+    except LookupError, ValueError:  # a wrong translation must not hide the message
         return text
     before, _, after = text.template.partition(template)
     if before == " " != after and not filled[0].isascii():  # a word between two values keeps both spaces

@@ -106,7 +106,7 @@ async def migrate(
             except RedkeepError as error:
                 await _explain_failure(sides, error)
                 raise
-            except (Exception, asyncio.CancelledError, KeyboardInterrupt):
+            except Exception, asyncio.CancelledError, KeyboardInterrupt:
                 _forget_roles(sides)
                 if side := where_to_write(sides.facts):
                     emit(Note(f"{side}."))

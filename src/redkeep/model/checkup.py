@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from redkeep.errors import ErrorKind
 from redkeep.messages import tr
@@ -38,7 +38,6 @@ from redkeep.model.values import Value
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
 
-T = TypeVar("T")
 
 #: Result of a TCP connection attempt.
 Outcome = Literal["open", "refused", "timeout", "unreachable", "untried"]
@@ -452,7 +451,7 @@ class Checkup(Value):
     def _derived(self) -> dict[Callable[[Checkup], Any], Any]:
         return {}
 
-    def cached(self, derive: Callable[[Checkup], T]) -> T:
+    def cached[T](self, derive: Callable[[Checkup], T]) -> T:
         """Returns ``derive(self)``, cached so that several rules can share the result."""
         if derive not in self._derived:
             self._derived[derive] = derive(self)

@@ -11,14 +11,13 @@ import re
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Literal, TypeVar
+from typing import Literal
 
 from redkeep.model.descent import Position, fork_of
 from redkeep.model.values import Value
 
 #: "not-older": it has all writes of the other copy, and it is unknown whether it has more.
 Order = Literal["newer", "not-older", "equal", "not-newer", "older", "unknown"]
-T = TypeVar("T")
 
 #: Seconds by which two ages must differ to prove anything: hosts answer at different times, and round to seconds.
 _AGE_MARGIN = 20
@@ -147,7 +146,7 @@ def is_better(first: Copy, second: Copy) -> bool:
     return (first.keys or 0, first.reached or 0) > (second.keys or 0, second.reached or 0)
 
 
-def best_of(copies: Iterable[tuple[T, Copy]]) -> T | None:
+def best_of[T](copies: Iterable[tuple[T, Copy]]) -> T | None:
     """Returns the owner of the copy to prefer. Of equally good ones, the first."""
     seen: list[Copy] = []
     best: tuple[T, Copy] | None = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import field
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from redkeep.messages import joined, tr
 from redkeep.messages.text import Command as Command
@@ -96,12 +96,7 @@ def all_of(names: Iterable[str]) -> str:
     return tr("{first} and {second}", first=first, second=all_of(rest)) if rest else first
 
 
-Key = TypeVar("Key")
-
-Item = TypeVar("Item")
-
-
-def by_key(pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
+def by_key[Key, Item](pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
     groups: dict[Key, list[Item]] = {}
     for key, value in pairs:
         groups.setdefault(key, []).append(value)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any, TypeVar
+from typing import Any
 
 from redkeep.errors import DamagedRecord, NewerRecord
 from redkeep.messages import tr
@@ -16,7 +16,6 @@ from redkeep.model.advice import Run
 from redkeep.model.values import Value
 
 Document = dict[str, Any]
-_Parsed = TypeVar("_Parsed")
 
 #: The key of a JSON record that has its format.
 VERSION = "version"
@@ -43,7 +42,7 @@ class Format(Value):
     def numbered(self, document: Mapping[str, Any]) -> Document:
         return {VERSION: self.current, **document}
 
-    def read(self, text: bytes | str, where: str, parse: Callable[[Document], _Parsed]) -> _Parsed:
+    def read[Parsed](self, text: bytes | str, where: str, parse: Callable[[Document], Parsed]) -> Parsed:
         """Migrates a JSON record to the current format, and passes it to ``parse``.
 
         Raises ``NewerRecord`` or ``DamagedRecord``. The errors never show the contents, which can be secret.

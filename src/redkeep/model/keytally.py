@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from os.path import commonprefix
+from itertools import takewhile
 from statistics import median_low
 
 from redkeep.messages import tr
@@ -203,7 +203,8 @@ def _hidden_prefix(pattern: str, examples: Sequence[Name]) -> str:
     if not star or len(examples) < _EXAMPLES:
         return ""
     ordered, strays = sorted(examples), len(examples) // 8
-    prefix = commonprefix([key_text(ordered[at][:MAX_NAME_BYTES]) for at in (strays, -1 - strays)])  # noqa: RUF071
+    pairs = zip(*(key_text(ordered[at][:MAX_NAME_BYTES]) for at in (strays, -1 - strays)), strict=False)
+    prefix = "".join(first for first, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
     more = re.match(r"[A-Za-z]{3,}", prefix[len(shown) :]) if prefix.startswith(shown) else None
     return shown + more[0] if more else ""
 

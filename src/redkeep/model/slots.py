@@ -86,7 +86,7 @@ def to_ranges(slots: Iterable[int]) -> tuple[SlotRange, ...]:
     unique = set(slots)
     first = sorted(slot for slot in unique if slot - 1 not in unique)
     last = sorted(slot for slot in unique if slot + 1 not in unique)
-    return tuple(map(SlotRange, first, last))
+    return tuple(map(SlotRange, first, last, strict=False))
 
 
 def even_shares(shards: int) -> tuple[SlotRange, ...]:

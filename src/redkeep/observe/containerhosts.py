@@ -41,7 +41,7 @@ class ContainerHosts(Value):
                 if each.pid
             ]
 
-        await asyncio.gather(*map(read, hosts, hosts.values()))
+        await asyncio.gather(*map(read, hosts, hosts.values(), strict=False))
         return cls(routes, errors)
 
     async def route_to(self, target: Target, points: VantagePoints) -> ContainerRoute | None:

@@ -40,7 +40,7 @@ async def with_events(
             results.append(await events_of_servers(host, nodes[0].host, [*map(_source, nodes)], start))
 
     by_login = by_key((checkup.hosts[node.host].login, node) for node in known)
-    await asyncio.gather(*map(read, by_login, by_login.values()))
+    await asyncio.gather(*map(read, by_login, by_login.values(), strict=False))
     return with_results(checkup, results)
 
 
@@ -57,7 +57,9 @@ async def deployment_events(
         except HostError as error:
             return error
 
-    return dict(zip(hosts, await asyncio.gather(*map(read, hosts, hosts.values())), strict=True))
+    return dict(
+        zip(hosts, await asyncio.gather(*map(read, hosts, hosts.values(), strict=False)), strict=True)
+    )
 
 
 def with_results(checkup: Checkup, results: Sequence[HostEvents | HostError]) -> Checkup:

@@ -74,7 +74,7 @@ async def resolve_host(host: str) -> list[str]:
         return [str(ipaddress.ip_address(host))]
     try:
         entries = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
 

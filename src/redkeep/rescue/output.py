@@ -87,7 +87,7 @@ def recorded_source(directory: Path) -> str | None:
     """Returns the source of the rescue that an output directory belongs to, if there is one."""
     try:
         return str(json.loads((directory / _IDENTITY_FILE).read_bytes())["source"])
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return None
 
 
@@ -96,7 +96,7 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
     try:
         stored = json.loads(file.read_bytes())
         differing_keys = sorted(key for key in identity if stored.get(key) != identity[key])
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         what = tr("the state file of the earlier rescue cannot be read")
         raise RefusedError(what, where=str(file), next=hint) from None
     if differing_keys:

@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from redkeep.errors import StuckError
 from redkeep.messages import tr
@@ -32,10 +32,8 @@ MAX_PARALLEL = 64
 _MAX_RUNS = 2
 _AGAIN_AFTER_RESTARTS = ("prepare-host:", "write-files:", "set-users:")
 
-C = TypeVar("C")
 
-
-class Round(Generic[C], Value):
+class Round[C](Value):
     """The plan that follows from one observation, and the context that is passed to its actions."""
 
     plan: Plan
@@ -51,7 +49,7 @@ class StepResult(Value):
         return {**self.step.as_json(), "status": self.status, "seconds": round(self.seconds, 3)}
 
 
-async def converge(
+async def converge[C](
     first: Round[C],
     observe: Callable[[str], Awaitable[Round[C]]],
     *,

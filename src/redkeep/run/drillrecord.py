@@ -48,7 +48,7 @@ def saved_drills(state_folder: Path) -> list[dict[str, Any]]:
     for path in sorted((state_folder / _FOLDER).glob("*.json")):
         try:
             drills.append(DRILL.read(path.read_bytes(), str(path), _valid_drill))
-        except (DamagedRecord, OSError):
+        except DamagedRecord, OSError:
             if _FILE_NAME.fullmatch(path.name):
                 raise
     return drills

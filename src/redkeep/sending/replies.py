@@ -159,6 +159,6 @@ def heartbeat_refusal(body: str) -> str:
 def _json_object(body: str) -> dict[str, Any]:
     try:
         document = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}

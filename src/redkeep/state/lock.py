@@ -164,7 +164,7 @@ def _locked_error(host: str, holder: str) -> LockedError:
 def user_name() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # in a container, the user might have no name
+    except KeyError, OSError:  # in a container, the user might have no name
         return f"uid {os.getuid()}"
 
 

@@ -186,7 +186,7 @@ class Unfinished:
         try:
             moves = self.requests.get("switchover") or ()
             return tuple(PrimaryChange(int(m["shard"]), str(m["from"]), str(m["to"])) for m in moves)
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             return ()  # damaged record: rely on the servers' actual roles
 
     async def put_switchover(self, moves: Sequence[PrimaryChange]) -> None:
@@ -203,7 +203,7 @@ class Unfinished:
         try:
             slots = {str(name): parse_ranges(ranges) for name, ranges in document["slots"].items()}
             return ReshardGoal(str(document["request"]), slots, str(document["at"]))
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise RefusedError(
                 tr("the hosts' record of an unfinished reshard cannot be read"),
                 where="unfinished.json",

@@ -132,9 +132,9 @@ async def client(
     )
     if proxy:
         details = replace(details, mode="standalone", servers=(proxy,), sentinels=(), ca="", is_endpoint=True)
-    notes = account_notes(account, spec.accounts[account], library) if account in spec.accounts else ()
+    notes = tuple(account_notes(account, spec.accounts[account], library)) if account in spec.accounts else ()
     if library != COMPOSE:
-        return ClientSettings(library, urls.mode, settings(library, details), details, tuple(notes))
+        return ClientSettings(library, urls.mode, settings(library, details), details, notes)
     if any(is_loopback(address.host) for address in details.servers):
         raise RefusedError(
             tr("the servers listen only at 127.0.0.1, which a container cannot reach"),

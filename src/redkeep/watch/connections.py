@@ -338,7 +338,7 @@ class _ManagedHosts:
                     interrupted=pending if is_certain else None,
                     version=version,
                 )
-            except (RedkeepError, ValueError):  # ask this host last from now on
+            except RedkeepError, ValueError:  # ask this host last from now on
                 self._host_names.append(self._host_names.pop(0))
         return Changes()
 

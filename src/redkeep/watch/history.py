@@ -155,7 +155,7 @@ class History:
         try:
             _refuse_newer(database, database_path(self._file, self._name))
             database.executescript(_TABLES)
-        except (sqlite3.Error, NewerRecord):
+        except sqlite3.Error, NewerRecord:
             database.close()
             raise
         return database

@@ -98,7 +98,8 @@ class Incident:
     def from_json(cls, data: dict[str, Any]) -> Incident:
         former_names = {"alone": "without_replica", "failover": "failover_possible"}  # in existing histories
         data = {former_names.get(key, key): value for key, value in data.items()}
-        return cls(**data | {"outages": [Outage(**o) for o in data["outages"]]})
+        data["outages"] = [Outage(**o) for o in data["outages"]]
+        return cls(**data)
 
     @property
     def down(self) -> list[Outage]:

@@ -91,7 +91,7 @@ class ReconnectingSession:
                     self._next_login = time.monotonic() + _LOGIN_PAUSE_S
                     new = self._new_host()
                     await new.open()
-                except (RedkeepError, OSError):
+                except RedkeepError, OSError:
                     await asyncio.sleep(WRITE_INTERVAL_S)
                 else:
                     self.host, self._silent = new, False

@@ -129,14 +129,10 @@ class Memory:
         opening, turn = document["opening"], document["turn"]
         opening["last"] = opening["last"] and Outcome(**opening["last"])
         opening["outcomes"] = [Outcome(**each) for each in opening["outcomes"]]
-        return cls(
-            **document
-            | {
-                "opening": Opening(**opening),
-                "turn": turn and Turn(**turn | {"outcome": Outcome(**turn["outcome"])}),
-                "reports": [Report(**each) for each in document["reports"]],
-            }
-        )
+        document["opening"] = Opening(**opening)
+        document["turn"] = turn and Turn(**turn | {"outcome": Outcome(**turn["outcome"])})
+        document["reports"] = [Report(**each) for each in document["reports"]]
+        return cls(**document)
 
     def save(self, layout: Layout) -> None:
         _replace(Path(layout.window_memory), json.dumps(MEMORY.numbered(vars(self)), default=vars))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from redkeep.alerts.marks import open_client
 from redkeep.errors import NodeUnreachable, WireError
@@ -15,8 +14,6 @@ from redkeep.window.settings import WindowSettings
 from redkeep.wire.client import Client, Login
 from redkeep.wire.nodeview import observe_roles, unreachable
 
-_T = TypeVar("_T")
-
 
 class Nodes:
     def __init__(self, settings: WindowSettings) -> None:
@@ -24,7 +21,7 @@ class Nodes:
         self._nodes = {node.name: node for node in settings.members.nodes}
         self._clients: dict[str, Client] = {}
 
-    async def use(self, name: str, work: Callable[[Client], Awaitable[_T]]) -> _T:
+    async def use[T](self, name: str, work: Callable[[Client], Awaitable[T]]) -> T:
         """Raises ``WireError``. Connects again if the node has closed the connection, as it does in a failover."""
         if known := self._clients.get(name):
             try:

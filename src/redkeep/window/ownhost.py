@@ -194,7 +194,7 @@ class OwnHost:
     def _requests(self) -> list[str]:
         try:
             return list(json.loads(Path(self._settings.layout.unfinished).read_bytes())["requests"])
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return ["unfinished.json"]
 
     def _recent_command(self) -> str:

@@ -223,7 +223,7 @@ async def send(settings: WindowSettings, memory: Memory) -> None:
                     report.sent.append(recipient)
                     memory.save(settings.layout)
 
-        await asyncio.gather(*map(serve, urls, urls.values()))
+        await asyncio.gather(*map(serve, urls, urls.values(), strict=False))
     unsent = [report for report in memory.reports if urls.keys() - {*report.sent}]
     sent = [report.key for report in memory.reports if report not in unsent]
 

@@ -189,7 +189,7 @@ class Round:
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     place = self._host.shell, self._settings.layout.base
                     await locks.enter_async_context(locked([place], purpose="window", holder=line))
-                except (BlockingIOError, LockedError, HostError):
+                except BlockingIOError, LockedError, HostError:
                     return False
                 self._locks = locks.pop_all()
         return True

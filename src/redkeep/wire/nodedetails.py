@@ -235,7 +235,7 @@ def _parse_slot_owners(reply: Any) -> tuple[SlotOwner, ...]:
         for server in _items(entry)[2:]:
             try:
                 owner = _cached_owner(server[0], server[1], server[2])
-            except (TypeError, LookupError):
+            except TypeError, LookupError:
                 continue
             owners[id(owner)] = owner
     return tuple(owners.values())
@@ -262,7 +262,7 @@ async def resample_replication(client: Client, details: Details, since: float) -
     seconds = time.monotonic() - since
     try:
         sample = replies.info(await client.call("INFO", "replication"))
-    except (WireError, ValueError):
+    except WireError, ValueError:
         return details
     return replace(details, second_sample=sample, sample_seconds=seconds)
 

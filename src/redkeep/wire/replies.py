@@ -73,7 +73,7 @@ def flat_map(reply: Any) -> dict[str, str]:
     try:
         # Decode all at once for speed: CONFIG GET returns five hundred strings.
         words = b"\0".join(reply).decode().split("\0")
-    except (UnicodeDecodeError, TypeError):
+    except UnicodeDecodeError, TypeError:
         words = []
     if len(words) != len(reply):
         words = [text(value) for value in reply]

@@ -43,7 +43,7 @@ def test_the_refusal_survives_a_restart_and_is_lifted(build, ending, auth, tmp_p
                     try:
                         login(port, name, password).get("shop:1")
                         found.add((port, name))
-                    except (redis.AuthenticationError, redis.exceptions.NoPermissionError):
+                    except redis.AuthenticationError, redis.exceptions.NoPermissionError:
                         pass
             return found
 

@@ -148,7 +148,7 @@ def result_of(port: Port, client: Client) -> str:
             logged_in = bool(client.password) and connection.log_in(client)
             if not logged_in and not connection.may("PING"):
                 return "refused"
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return "refused"
         if any(map(connection.may, _CONTROL)):
             return "control"

@@ -135,5 +135,5 @@ def admits(access: Access) -> bool:
     try:
         with closing(Router(lambda: access, 3)) as router:
             return all(router.send(tag, [["DEL", f"{{t{tag}}}"]]) == [0] for tag in range(TAGS))
-    except (OSError, Refused):
+    except OSError, Refused:
         return False

@@ -47,7 +47,7 @@ async def server(serve: Handler, tls: ssl.SSLContext | None = None) -> AsyncIter
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await serve(reader, writer)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass
         finally:
             writer.close()

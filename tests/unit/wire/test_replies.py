@@ -236,7 +236,7 @@ def test_hostile_cluster_view_is_parsed_or_refused(nodes: Any, info: Any) -> Non
 def test_hostile_replica_lines_are_parsed_or_refused(info: dict[str, str]) -> None:
     try:
         replies.replica_lines(info)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return
 
 
@@ -244,5 +244,5 @@ def test_hostile_replica_lines_are_parsed_or_refused(info: dict[str, str]) -> No
 def test_hostile_sentinel_entry_is_parsed_or_refused(entry: Any, replicas: Any, sentinels: Any) -> None:
     try:
         replies.sentinel_entry(replies.flat_map(entry), replicas, sentinels)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return

@@ -63,7 +63,9 @@ async def wait_for_replicas(target: Primaries, replicas: set[str], emit: Emit) -
             return True
 
     others = _others(target)
-    for name, follows in zip(others, await asyncio.gather(*map(wait, others, others.values())), strict=True):
+    for name, follows in zip(
+        others, await asyncio.gather(*map(wait, others, others.values(), strict=False)), strict=True
+    ):
         if not follows:
             hint = tr(
                 "when {status} shows one primary for each shard, run the same command again",
@@ -101,7 +103,7 @@ async def open_deployment_again(target: Primaries, emit: Emit) -> None:
             emit(Note(warning))
 
     others = _others(target)
-    await asyncio.gather(*map(open_replica, others, others.values()))
+    await asyncio.gather(*map(open_replica, others, others.values(), strict=False))
     await asyncio.gather(*(_open_server(node.client) for node in target.nodes))
 
 

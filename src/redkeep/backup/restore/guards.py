@@ -145,7 +145,10 @@ class Examination:
     def from_json(cls, document: dict[str, Any]) -> Examination:
         demand = document["demand"]
         counters = (Counter(demand[name]) for name in ("written", "growth", "largest"))
-        parts = {"counts": KeyCounts(**document["counts"]), "demand": Demand(demand["flushed"], *counters)}
+        parts: dict[str, Any] = {
+            "counts": KeyCounts(**document["counts"]),
+            "demand": Demand(demand["flushed"], *counters),
+        }
         return cls(**document | parts)
 
 

@@ -169,7 +169,7 @@ class RestorePlan(Value):
                 chain = Chain(**chain | {"slots": slots_of(each["slots"]), "pieces": pieces})
             modules = tuple(LoadedModule(**module) for module in each["modules"])
             snapshots.append(ShardSnapshot(**each | {"chain": chain, "modules": modules}))
-        parts = {
+        parts: dict[str, Any] = {
             "backup": Backup(document["backup"]["id"], tuple(snapshots)),
             "options": RestoreOptions.from_json(document["options"]),
             "owner": document["owner"] and Owner(**document["owner"]),
@@ -221,7 +221,8 @@ class Copied(Value):
 
     @classmethod
     def from_json(cls, document: dict[str, Any]) -> Copied:
-        return cls(**document | {"differences": tuple(map(_from_row, document["differences"]))})
+        parts: dict[str, Any] = {"differences": tuple(map(_from_row, document["differences"]))}
+        return cls(**document | parts)
 
 
 def _as_row(difference: Difference) -> list[Any]:

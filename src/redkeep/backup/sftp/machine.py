@@ -182,7 +182,7 @@ async def routes(
     assert destination
     try:
         settings = await resolve(destination, None)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     found = [(settings.host, settings.port), (peer, settings.port)]
     if member and member.name in deployment.fleet.reachable_hosts:

@@ -31,7 +31,7 @@ _PREFIX = b"/opt/redkeep"
 #: An entry of ``files`` that ends with a slash is a folder. These files in it are left out: no job needs them.
 UNUSED = re.compile(
     r"/(__pycache__|test|idlelib|tkinter|turtledemo|ensurepip|pydoc_data|unittest|_pyrepl|config-[^/]*|pydantic/v1)/|"
-    r"/lib-dynload/(_test|_ctypes_test|_?xx|_codecs_|_curses|_interp|_sqlite|_tkinter|readline)|\.pyi$"
+    r"/lib-dynload/(_test|_ctypes_test|_?xx|_codecs_|_curses|_interp|_sqlite|_tkinter|readline|_zstd|_remote_debugging)|\.pyi$"
 )
 
 

@@ -25,7 +25,8 @@ _OLDEST_SYSTEM = {"__glibc": "2.17", "__linux": "3.10", "__unix": "0"}
 #: The series with long-term support, until April 2030. After a new pin, add the old hash to ``_FORMER_OPENSSL``.
 _OPENSSL = "openssl 3.5.*"
 #: What jobs need on a host (``install/runtime.py``). The ranges of the libraries are those of pyproject.toml.
-_PYTHON = "3.13"
+#: conda-forge has no hiredis for Python 3.15 yet. ``target-version`` in pyproject.toml follows this one.
+_PYTHON = "3.14"
 _LIBRARIES = ("pydantic >=2.11,<3", "pyyaml >=6.0.2,<7")
 #: Without it, ``wire/plainparser.py`` reads the replies.
 _HIREDIS = "hiredis >=3,<4"

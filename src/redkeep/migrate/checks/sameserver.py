@@ -118,7 +118,7 @@ async def _process(sides: Sides, host: Host) -> str | None:
             return found.nodes[0].info.get("run_id", "")
     except LoginError as error:
         return "" if error.reply.startswith(("WRONGPASS", "NOAUTH", "ERR invalid pass")) else None
-    except (WireError, RefusedError, HostError):
+    except WireError, RefusedError, HostError:
         return None
 
 

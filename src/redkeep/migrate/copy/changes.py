@@ -204,7 +204,7 @@ class _Server:
                 except TimeoutError:  # the whole server might be busy, so wait again once it answers
                     await self.node.client.call("PING")
                     await asyncio.wait_for(self._received.wait(), _SILENCE_SECONDS)
-        except (WireError, TimeoutError):
+        except WireError, TimeoutError:
             self._failure = self._failure or tr("{node} has stopped reporting changes", node=self.node.name)
         if self._failure:
             raise MissedChanges(self._failure)

@@ -101,7 +101,7 @@ async def _guard(request: Json) -> str:
 def _takes_keys(record: Path) -> bool:
     try:
         migration = Migration.read(json.loads(record.read_bytes())["requests"])
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return False
     return bool(migration and migration.takes_keys)
 

@@ -42,7 +42,7 @@ def with_entries(text: str, filename: str, entries: Sequence[Entry]) -> str:
         if load(text, filename) == load(json.dumps(wanted, ensure_ascii=False), filename):
             return text
         reason = tr("its form is unusual")
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         reason = tr("its form is unusual")
     except SpecError as error:
         reason = tr("it would be invalid: {reason}", reason=error.what)

@@ -65,7 +65,7 @@ def spec_of(keys: KeyValues, edited: Spec) -> Spec | None:
                 section["hosts"] = [{"name": name, **host} for name, host in section["hosts"].items()]
         spec = Spec.model_validate(document)
         AlertsSpec(paused_until=sending["paused_until"])
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return None
     if _of_hosts(key_values(spec)) != wanted:
         return None
@@ -97,7 +97,7 @@ def sections_of(keys: KeyValues) -> dict[str, Any]:
             ):
                 return {}
             _put(document, key, _value_of(key, text))
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return {}
     return document
 

@@ -85,7 +85,8 @@ class Migration(Value):
         if not requests.get(MIGRATE):
             return None
         fields = {key: value for name in REQUESTS for key, value in requests.get(name, {}).items()}
-        return cls(**fields | {"relay": Relay(**fields["relay"]) if fields.get("relay") else None})
+        fields["relay"] = Relay(**fields["relay"]) if fields.get("relay") else None
+        return cls(**fields)
 
     def as_requests(self) -> dict[str, Any]:
         record = asdict(self)

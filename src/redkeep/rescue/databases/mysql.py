@@ -246,7 +246,7 @@ class MySQL(DatabaseServer):
     def _is_ready(self) -> bool:
         try:
             self._connection = self._connect()
-        except (pymysql.MySQLError, OSError):
+        except pymysql.MySQLError, OSError:
             return False
         return True
 

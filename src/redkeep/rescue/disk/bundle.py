@@ -137,7 +137,7 @@ def read_json(path: Path) -> Any:
     """Returns ``None`` if the file is missing or invalid."""
     try:
         return json.loads(path.read_bytes())
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return None
 
 

@@ -59,5 +59,5 @@ def _needs_replay(device: str, kind: str) -> bool:
         with Path(device).open("rb") as disk:
             disk.seek(1024 + 96)  # the offset of the superblock, plus that of its field s_feature_incompat
             return bool(disk.read(1)[0] & 0x4)
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return True

@@ -67,7 +67,7 @@ async def read_layout(source: Path, partition: str, emit: Emit) -> DiskLayout:
             + (f", {part['mounted_at']}" if part.get("mounted_at") else "")
             for part in parts
         ]
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError):
+    except KeyError, TypeError, ValueError, AttributeError, OverflowError:
         hint = tr(
             "create it: {rescue_inspect} > inspect.json",
             rescue_inspect=Run("rescue inspect", "SOURCE", "--json"),
@@ -103,7 +103,7 @@ def read_report(path: str, emit: Emit) -> Any:
         raise UsageError(
             tr("cannot be read: {reason}", reason=error.strerror), where=path, next=tr("check the path")
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if header.startswith(b"QFI\xfb"):  # qcow2: the header has the size of the disk
         return {"partitions": [], "system": {}, "disk_bytes": int.from_bytes(header[24:32], "big")}

@@ -210,7 +210,7 @@ def _combine_partitions(
 ) -> tuple[Tree, tuple[Partition, ...]]:
     """Returns the old host's tree, and all partitions with their mount points."""
     reported = [
-        Partition(**part | {"root": to_bytes(part.get("root", "")), "note": recognized(part.get("note", ""))})
+        replace(Partition(**part), root=to_bytes(part.get("root", "")), note=recognized(part.get("note", "")))
         for part in connection.partitions
     ]
     files = MountedFiles(connection.call_helper, *(part.root for part in reported if part.root))

@@ -6,10 +6,9 @@ The format is in internal/common of go.etcd.io/bbolt. Only files of little-endia
 from __future__ import annotations
 
 import struct
-from typing import TypeAlias
 
 #: key -> a value, or a nested bucket
-Bucket: TypeAlias = "dict[bytes, bytes | Bucket]"
+type Bucket = dict[bytes, bytes | Bucket]
 
 #: ID, kind, number of elements, number of further pages
 _PAGE = struct.Struct("<QHHI")

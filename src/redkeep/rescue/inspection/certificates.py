@@ -43,7 +43,7 @@ def _read_certificate(scan: DiskScan, path: str) -> dict[str, Any]:
             extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
             names = extension.value.get_values_for_type(x509.DNSName)
         issuer, expires = certificate.issuer.rfc4514_string(), certificate.not_valid_after_utc
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         problem = (
             tr("not a valid certificate") if is_file(scan.tree, to_bytes(path)) else tr("the file is missing")
         )

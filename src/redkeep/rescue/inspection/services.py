@@ -84,7 +84,7 @@ def _pm2_processes(scan: DiskScan) -> Iterator[dict[str, Any]]:
             for process in json.loads(scan.text(file) or "[]"):
                 words = [str(process["pm_exec_path"]), *map(str, process.get("args") or [])]
                 yield _service(str(process["name"]), "pm2", " ".join(words)[:500], enabled=True, file=file)
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError:
             continue
 
 

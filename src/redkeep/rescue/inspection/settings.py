@@ -131,7 +131,7 @@ def read_settings(name: str, text: str) -> dict[str, str]:
             return dict(_flatten(json.loads(text), "", count(1)))
         if name.endswith((".php", ".py", ".js", ".cjs", ".mjs", ".ts")):
             return _parse_code(text)
-    except (yaml.YAMLError, ValueError, RecursionError, TypeError):
+    except yaml.YAMLError, ValueError, RecursionError, TypeError:
         pass
     if name.endswith(".properties"):
         settings = parse_key_values(_LINE_CONTINUATION.sub(r"\1", text))

@@ -46,7 +46,7 @@ def open_docker_signs(scan: DiskScan, services: list[dict[str, Any]], broken_int
         daemon = json.loads(scan.text(_DAEMON_JSON) or "{}")
         if not daemon.get("tlsverify"):
             settings = [(_DAEMON_JSON, str(host)) for host in daemon.get("hosts", [])]
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         scan.note_unread(_DAEMON_JSON, tr("not JSON"))
     for service in services:
         if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:

@@ -129,7 +129,7 @@ def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
             what=what,
             date=time.strftime("%Y-%m-%d", time.gmtime(scan.tree.stat(path).mtime)),
         )
-    except (OSError, ValueError, OverflowError):  # invalid date
+    except OSError, ValueError, OverflowError:  # invalid date
         return what
 
 

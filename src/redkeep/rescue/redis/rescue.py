@@ -457,7 +457,7 @@ def _earlier_imports(work: Path, target: str) -> int:
     try:
         earlier = json.loads((work / REPORT).read_bytes())["into"]
         return int(earlier.get("runs", 1)) if earlier["target"] == target else 0
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except OSError, ValueError, LookupError, TypeError, AttributeError:
         return 0
 
 

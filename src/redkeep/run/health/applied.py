@@ -38,7 +38,7 @@ async def as_applied(session: Session, state: State) -> tuple[Session, State]:
     )
     try:
         return applied, _with_applied_limit(applied, await current_state(applied))
-    except (UsageError, EngineError):  # for example, the applied source archive is not on this computer
+    except UsageError, EngineError:  # for example, the applied source archive is not on this computer
         return session, state
 
 

@@ -14,7 +14,7 @@ import json
 import time
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Mapping
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError
 from redkeep.messages import tr
@@ -28,8 +28,6 @@ from redkeep.wire.client import Client
 
 #: name -> a function whose arguments and result are JSON values
 Functions = Mapping[str, Callable[..., Awaitable[Any]]]
-_Arguments = TypeVarTuple("_Arguments")
-_Result = TypeVar("_Result")
 
 #: The shortest and the longest pause between two reads of the messages.
 _POLL_SECONDS, _SLOW_POLL_SECONDS = 0.02, 0.2
@@ -180,9 +178,9 @@ class Leader:
         self._bars: dict[str, float | None] = {}
         self._shown_at = 0.0
 
-    async def each(
-        self, function: Callable[[*_Arguments], Awaitable[_Result]], *arguments: *_Arguments
-    ) -> list[_Result]:
+    async def each[*Arguments, Result](
+        self, function: Callable[[*Arguments], Awaitable[Result]], *arguments: *Arguments
+    ) -> list[Result]:
         """Returns the results of all jobs, first that of this one. Raises the first error as soon as there is one."""
         self._number, self._bars = self._number + 1, {}
         call = {"number": self._number, "function": function.__name__, "arguments": arguments}

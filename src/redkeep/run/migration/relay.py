@@ -48,7 +48,9 @@ def relays_in_use(deployment: Session) -> list[Relay]:
     """After --cancel, the proxies still use the relay."""
     requests = deployment.unfinished.requests
     migration, of_front = Migration.read(requests), (requests.get(FRONT) or {}).get("relay")
-    return list(dict.fromkeys(filter(None, [migration and migration.relay, of_front and Relay(**of_front)])))
+    return list(
+        dict.fromkeys(filter(None, [migration.relay if migration else None, of_front and Relay(**of_front)]))
+    )
 
 
 async def remove_relay(deployment: Session, relay: Relay, host: Host | None = None) -> None:

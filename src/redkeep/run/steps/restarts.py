@@ -11,7 +11,6 @@ import shlex
 import time
 from collections.abc import Awaitable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
 from redkeep.messages import tr
@@ -52,8 +51,6 @@ from redkeep.run.steps.stopping import wait_for_others, wait_until_it_may_stop
 
 #: A value for ``save`` that makes a clean shutdown save the data, and otherwise causes at most one snapshot per hour.
 SAVE_AT_SHUTDOWN = "3600 1"
-
-_T = TypeVar("_T")
 
 
 async def restart(context: Context, step: Step) -> None:
@@ -112,7 +109,7 @@ def _full_sync_mark(desired: Desired, observed: Observed, node: DesiredNode) -> 
     return DIFFERS_MARK if has_dropped_writes or node.name in differing_replicas(desired, observed) else ""
 
 
-async def uninterrupted(context: Context, node: DesiredNode, stop_and_start: Awaitable[_T]) -> _T:
+async def uninterrupted[T](context: Context, node: DesiredNode, stop_and_start: Awaitable[T]) -> T:
     """Lets a restart finish after the first Ctrl-C."""
     restarting = asyncio.ensure_future(stop_and_start)
     try:

@@ -83,7 +83,7 @@ async def _wait_until_cluster_ready(context: Context, node: DesiredNode) -> None
             if view.me.slots and not view.state_ok and not replicates_setslot:
                 # This command changes no slot, but makes the node update cluster_state now, not up to 100 ms later.
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
-        except (WireError, ValueError):
+        except WireError, ValueError:
             return True  # the next command to this node reports the error
         return False
 

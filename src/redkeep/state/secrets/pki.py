@@ -83,7 +83,7 @@ def certificate_needs_renewal(
         return f"its names differ: {', '.join(sorted(difference))}"
     try:
         current.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return "a different CA issued it"
     return None
 

@@ -146,7 +146,7 @@ async def _set_up(deployment: Session, state: State, emit: Emit) -> Outcome:
     try:
         stored = await _stored(deployment, state)
         wanted = stored | _changes(deployment.spec, stored)
-        await asyncio.gather(*map(set_up_on, stored, stored.values(), wanted.values()))
+        await asyncio.gather(*map(set_up_on, stored, stored.values(), wanted.values(), strict=False))
     except RedkeepError as error:
         errors.append(error)
     return Outcome("http_proxy", bool(rerouted), tuple(errors), rerouted=frozenset(rerouted))

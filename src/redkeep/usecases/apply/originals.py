@@ -24,7 +24,7 @@ async def refuse_running_originals(deployment: Session, state: State, approve: A
             continue
         try:
             _, writer = await deployment.fleet.hosts[node.host].connect(*old, timeout=_CONNECT_SECONDS)
-        except (OSError, HostError):
+        except OSError, HostError:
             continue
         writer.close()
         risk = RefusedError(

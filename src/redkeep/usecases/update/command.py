@@ -106,7 +106,7 @@ async def update(
                 done, state, checks = await run_plan(deployment, state, approve, emit, command="update")
             except Harm as harm:
                 raise await _stopped(deployment, before, harm, approve, emit) from harm
-            except (EngineError, RefusedError, SpecError):
+            except EngineError, RefusedError, SpecError:
                 await _undo_unproven(deployment, before, chosen.request.packages, approve, emit)
                 raise
             if chosen.request.engine != before.request.engine and all(check.ok for check in checks):

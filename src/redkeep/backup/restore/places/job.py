@@ -17,7 +17,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from redkeep.backup.absenthosts import start_guard
 from redkeep.backup.backups import Backup, ShardSnapshot
@@ -65,7 +65,6 @@ from redkeep.tasks import in_background
 #: A question is given up after this time without a sign of an operator.
 _ANSWER_SECONDS = 120.0
 _PING_SECONDS = 2.0
-T = TypeVar("T")
 
 
 async def work(request: dict[str, Any], context: JobContext) -> Any:
@@ -326,7 +325,7 @@ class _Hosts:
         self._questions, self._files, self._incoming = 0, False, 0
         context.report(self._state)
 
-    async def unless_cancelled(self, steps: Awaitable[T]) -> T:
+    async def unless_cancelled[T](self, steps: Awaitable[T]) -> T:
         """After Ctrl-C, the operator's computer asks to cancel. That is granted only before the first change."""
         task = asyncio.ensure_future(steps)
         try:
