@@ -27,6 +27,7 @@ from pathlib import Path
 
 _CLONE_NEWNS, _CLONE_NEWPID = 0x00020000, 0x20000000
 _PR_SET_PDEATHSIG = 1
+_SYS_PIDFD_OPEN = 434
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -51,10 +52,17 @@ def main() -> None:
     os.close(ready_writer)
     if os.read(ready_reader, 1):
         print(init_pid, flush=True)
-        _wait_for_any(owner, os.pidfd_open(init_pid), sys.stdin.fileno())
+        _wait_for_any(owner, pidfd_open(init_pid), sys.stdin.fileno())
     os.kill(init_pid, signal.SIGKILL)
     os.waitpid(init_pid, 0)
     remove_leftovers(directory, groups)
+
+
+def pidfd_open(pid: int) -> int:
+    """A Python that was built for old kernels, as conda-forge's is, lacks ``os.pidfd_open``."""
+    if (descriptor := _libc.syscall(_SYS_PIDFD_OPEN, pid, 0)) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 def _run_init(ready_writer: int) -> None:

@@ -352,7 +352,7 @@ class Lab:
         return within_network(self._init_pid, where, *map(str, argv))
 
     def _start_keeper(self) -> subprocess.Popen[str]:
-        own_pidfd = os.pidfd_open(os.getpid())
+        own_pidfd = keeper.pidfd_open(os.getpid())
         argv = [sys.executable, "-I", keeper.__file__, str(own_pidfd), str(self.directory)]
         try:
             return subprocess.Popen(

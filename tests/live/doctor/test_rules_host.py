@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.lab.keeper import pidfd_open
 from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.servers import Binary, Server, available, downloaded, free_port, running, until
@@ -161,7 +162,7 @@ def swap_out(server: Server) -> bool:
     """Asks the kernel to move a process's memory to swap: process_madvise(MADV_PAGEOUT), Linux 5.10 or later."""
     pid = server.client().info("server")["process_id"]
     moved_bytes = 0
-    libc, fd = ctypes.CDLL(None, use_errno=True), os.pidfd_open(pid)
+    libc, fd = ctypes.CDLL(None, use_errno=True), pidfd_open(pid)
     try:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
             words = line.split()
