@@ -41,7 +41,9 @@ def server_image(program):
     contents["bin/entrypoint"] = _ENTRYPOINT.format(name=name).encode()
     for other in {"redis", flavor}:
         contents[f"bin/{other}-server"] = _SERVER.format(name=name).encode()
-        contents[f"bin/{other}-cli"] = f'#!/bin/sh\nexec /opt/bin/{flavor}-cli "$@"\n'.encode()
+        contents[f"bin/{other}-cli"] = (
+            f'#!/bin/sh\nLD_LIBRARY_PATH=/opt/lib exec /opt/bin/{flavor}-cli "$@"\n'.encode()
+        )
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for folder in sorted({parent for path in contents for parent in Path(path).parents}):

@@ -71,7 +71,9 @@ def _build_image(root: Path) -> str:
     libraries = re.findall(r"/\S+", sh(f"ldd {server} | grep -o '/[^ ]*'"))
     for path in (server, shutil.which("redis-check-aof"), *libraries):
         sh(f"install -D {path} {root}{path}")
-    sh(f"mkdir {root}/data {root}/tmp; tar -C {root} -c . | docker import -c 'WORKDIR /data' - redis:test")
+    folders = ":".join({str(Path(path).parent) for path in libraries})
+    settings = f"-c 'WORKDIR /data' -c 'ENV LD_LIBRARY_PATH={folders}'"
+    sh(f"mkdir {root}/data {root}/tmp; tar -C {root} -c . | docker import {settings} - redis:test")
     return "redis:test"
 
 
