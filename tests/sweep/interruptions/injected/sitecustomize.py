@@ -45,7 +45,7 @@ class Trap:
         return reached
 
     def wrap_host(self, kind):
-        from redkeep.hosts.result import Result
+        from redkeep.hosts.base import Result  # releases have it only there
 
         real = kind._execute
 
