@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from redkeep.model.repository import PUBLISHED_KEYS
+from redkeep.model.engine.repository import PUBLISHED_KEYS
 
 _FILE = "name: trial\nmode: standalone\nhosts: [local]\nengine: {source: repository}\n"
 
@@ -28,7 +28,7 @@ def main(folder: Path) -> list[str]:
     redkeep("destroy", "--yes")
     problems = [f"it lacks the fix of {flaw}" for flaw in engine["flaws"]]
     if engine["repository"]["fingerprints"] != [PUBLISHED_KEYS["GPG-KEY-valkey.asc"]]:
-        problems.append("its key is not that of model/repository.py")
+        problems.append("its key is not that of model/engine/repository.py")
     return problems + [f"destroy has left {file}" for file in Path("/etc/apt").rglob("*redkeep*")]
 
 

@@ -36,7 +36,7 @@ _WARM_CHECK_SCRIPT = """
 import asyncio, gc, sys, time
 from redkeep.cli.checkreport import checked_text
 from redkeep.doctor.check import check, parse_targets, source_of_targets
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 gc.disable()  # as the command does
 for _ in range(2):
     begun = time.perf_counter()

@@ -26,7 +26,7 @@ from tests.live.servers import available, running
 from redkeep.bench.compare import BenchComparison, compare
 from redkeep.bench.target import BenchOptions, open_target
 from redkeep.model.events import ignore
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 
 EXTRA_CPU_FRACTION = 0.1
 #: Busy-waits, because a sleeping server would leave the CPU free for other work.

@@ -34,8 +34,8 @@ from redkeep.model.slots import SLOTS, even_shares, key_slot
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
+from redkeep.planning.edits.reconfigure import reconfigure_steps
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.run.converge import Round, converge
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment

@@ -28,7 +28,7 @@ from tests.rescue.redisruns import redis_7_0, url, valkey
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy
 from redkeep.keys.primaries import Primaries, primaries_at_url
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 
 
 def key_commands(count: int) -> Iterator[tuple[Any, ...]]:

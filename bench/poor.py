@@ -31,7 +31,7 @@ from tests.lab.alerted import ALERTS, alerted
 from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 from tests.releases.released import RELEASES, Released
 
-from redkeep.planning.traffic import MONTH_S
+from redkeep.planning.network.traffic import MONTH_S
 
 FILE = """mode: {mode}
 replicas: {replicas}

@@ -27,7 +27,7 @@ from tests.live.test_size import fill_heavy_tail
 
 from redkeep.keys.tempserver import Binary, TemporaryServer
 from redkeep.model.events import ignore
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from redkeep.sizing.measuring import (
     MemoryModel,
     cluster_node,

@@ -45,10 +45,10 @@ from tests.live.receiver import Receiver
 from tests.live.servers import until as wait_until
 from tests.writing import tags
 
-from redkeep.watch import history
-from redkeep.watch.incidents import NEW_OUTAGE_S, NO_WRITES_ALERT_S, Incident, Outage
-from redkeep.watch.probe import WRITE_TIMEOUT_S
-from redkeep.watch.texts import ENGLISH
+from redkeep.watch.alerts.incidents import NEW_OUTAGE_S, NO_WRITES_ALERT_S, Incident, Outage
+from redkeep.watch.alerts.texts import ENGLISH
+from redkeep.watch.history import store as history
+from redkeep.watch.probes.probe import WRITE_TIMEOUT_S
 
 HOSTS = ("a11", "a12", "a13")
 DEPLOYMENT_FILE = """mode: cluster

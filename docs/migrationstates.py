@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import Any, get_args
 
 from redkeep.messages.translation import translated
-from redkeep.planning.migration.facts import Facts, Found
-from redkeep.planning.migration.next import Goal, Request, refusal
-from redkeep.planning.migration.record import Migration
-from redkeep.planning.migration.states import State, state_of
-from redkeep.planning.migration.texts import MEANINGS
+from redkeep.planning.migrate.facts import Facts, Found
+from redkeep.planning.migrate.next import Goal, Request, refusal
+from redkeep.planning.migrate.record import Migration
+from redkeep.planning.migrate.states import State, state_of
+from redkeep.planning.migrate.texts import MEANINGS
 
 #: page -> its language, and the words of its table
 PAGES = {

@@ -114,7 +114,7 @@ class DamagedRecord(RefusedError):
 
 
 class NewerRecord(RefusedError):
-    """A file has a newer format than this Redkeep can read (``model/formats.py``)."""
+    """A file has a newer format than this Redkeep can read (``model/state/formats.py``)."""
 
     kind: ErrorKind = "newer-record"
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from redkeep.doctor.rules import run_rules
 from redkeep.hosts.base import Host
-from redkeep.hosts.facts import FactsQuery, gather_facts
-from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.ssh import SshHost
-from redkeep.model.checkup import HostView
+from redkeep.hosts.facts.host import FactsQuery, gather_facts
+from redkeep.hosts.ssh.host import SshHost
+from redkeep.hosts.ssh.hostkeys import HostKeys
+from redkeep.model.doctor.checkup import HostView
 from redkeep.model.finding import Finding
 from redkeep.model.topology import Address
 from redkeep.observe.discovery import explore

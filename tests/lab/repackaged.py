@@ -5,7 +5,7 @@ That of 93 passes a trial, and does not start as a service.
 Files in /opt/packaged/REVISION become a part of the package, as the modules are in that of Redis 8.
 """
 
-from redkeep.model.endoflife import VULNERABILITIES
+from redkeep.model.engine.endoflife import VULNERABILITIES
 
 FLAW = "CVE-2026-81934"
 #: Every changelog lists them, or the window would report them as known flaws without a fix.

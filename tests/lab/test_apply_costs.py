@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.hosts, pytest.mark.timeout(900)]
 #: latest one that had ended when it began. The scripts of a round end together, as they do on a long link.
 COUNTING = """
 import asyncio, atexit, json, runpy, sys
-from redkeep.hosts.ssh import SshHost
+from redkeep.hosts.ssh.host import SshHost
 real, scripts, ended, running = SshHost._execute, [], 0, 0
 async def execute(host, script, **options):
     global ended, running

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from redkeep.model.lockholder import window_line
+from redkeep.model.state.lockholder import window_line
 
 from .alerted import BASE
 from .site import Site, eventually, unit

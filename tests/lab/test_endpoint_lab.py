@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.watch.checkups import HealthReport
+from redkeep.watch.health.checkups import HealthReport
 
 from .application import HOST, HostWriter, Sessions, one_address, write_file
 from .conftest import LabFactory

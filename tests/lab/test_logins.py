@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.ssh import SshHost
+from redkeep.hosts.ssh.host import SshHost
+from redkeep.hosts.ssh.hostkeys import HostKeys
 from tests.cli import Redkeep
 from tests.lab import Lab
 from tests.terminal import at_terminal

@@ -7,7 +7,7 @@ import pytest
 
 from redkeep.keys.datafiles.content import local_file
 from redkeep.keys.datafiles.rdb import read_rdb
-from redkeep.model.sizes import iso_time
+from redkeep.model.typed.sizes import iso_time
 from tests.modules import JSON, SEARCH, built, install
 
 from .site import NAME, Site, eventually

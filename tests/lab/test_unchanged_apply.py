@@ -13,7 +13,7 @@ BASE = f"/var/lib/redkeep/{NAME}"
 #: Runs Redkeep, and prints the longest series of scripts of which each began after the end of the one before.
 COUNTING = """
 import asyncio, atexit, runpy, sys
-from redkeep.hosts.ssh import SshHost
+from redkeep.hosts.ssh.host import SshHost
 real, depth, running = SshHost._execute, 0, 0
 async def execute(*arguments, **options):
     global depth, running

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.watch import history
+from redkeep.watch.history import store as history
 
 from . import Lab
 from .conftest import LabFactory

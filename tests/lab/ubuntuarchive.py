@@ -40,8 +40,8 @@ def archive_of(name: str) -> Path:
 
 def known_flaws(flavor: str, version: str) -> list[str]:
     """Returns the flaws that Redkeep lists for the makers' release in this version of a package."""
-    from redkeep.model.endoflife import VULNERABILITIES  # late, as in bases.py
-    from redkeep.model.engine import Engine, Version
+    from redkeep.model.engine.endoflife import VULNERABILITIES  # late, as in bases.py
+    from redkeep.model.engine.versions import Engine, Version
 
     engine = Engine(flavor, Version.parse(_upstream(version)))
     return [flaw.id for flaw in VULNERABILITIES if flaw.fixed_in(engine) is not None]

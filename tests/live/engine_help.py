@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.facts import FactsQuery, gather_facts
+from redkeep.hosts.facts.host import FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
 from redkeep.model.topology import HostFacts
 

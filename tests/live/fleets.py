@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, HostView
 from redkeep.model.deploymentfile.load import load
+from redkeep.model.doctor.checkup import Checkup, HostView
 from redkeep.model.finding import Finding
 from redkeep.model.slots import even_shares
 from redkeep.model.topology import Address, Unreachable

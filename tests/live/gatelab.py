@@ -22,7 +22,7 @@ import pytest
 
 from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.spec import Mode, Persistence
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.gate import (
     GateSettings,

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 import pytest
 
 from redkeep.errors import SpecError
-from redkeep.model.commands import command_categories
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine.commands import command_categories
+from redkeep.model.engine.versions import Capability, Engine
 from redkeep.planning.hostfiles import acl
 from redkeep.planning.hostfiles.accountacl import account_users
 from tests.histories.resp import Connection, Login, Refused

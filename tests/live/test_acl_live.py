@@ -14,10 +14,10 @@ import redis
 import redis.asyncio
 import redis.cluster
 
-from redkeep.model.commands import command_categories as known_commands
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.spec import Mode
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine.commands import command_categories as known_commands
+from redkeep.model.engine.versions import Capability, Engine
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.acl import (
     HELLO,
@@ -303,7 +303,7 @@ def test_allow_and_deny_of_the_deployment_file_take_effect(server: Server) -> No
 
 
 def test_commands_txt_has_all_commands_of_the_server(server: Server) -> None:
-    """If this fails with a new version, add the missing commands to model/commands.txt."""
+    """If this fails with a new version, add the missing commands to model/engine/commands.txt."""
 
     def command_names(entries: list[Any]) -> Iterator[str]:
         for entry in entries:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from redkeep.run.blockedreaders import blocked_readers
+from redkeep.run.replication.blockedreaders import blocked_readers
 from tests.bash import call
 from tests.live.servers import available, running, until
 from tests.live.site import Site

@@ -425,7 +425,7 @@ def test_client_command_suggests_apply_if_nothing_is_deployed(tmp_path: Path) ->
 def test_no_warning_of_a_library_reaches_the_user(tmp_path: Path) -> None:
     """Regression: importing asyncssh made cryptography print 20 lines before every command that uses SSH."""
     code = "import warnings; from redkeep.cli import commandline\n"
-    code += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
+    code += "def run(arguments): import redkeep.hosts.ssh.host; warnings.warn('old', UserWarning); return 0\n"
     result = redkeep("status", cwd=tmp_path, code=code + "commandline.run = run\n" + COMMAND)
     assert (result.returncode, result.stderr) == (0, "")
 

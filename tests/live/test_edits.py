@@ -14,7 +14,7 @@ import redis
 
 from redkeep.cli.inputs import load_spec
 from redkeep.doctor.check import refuse_all
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.planning.edits.replay import logged_writes
 from redkeep.run.observing import current_state
 from redkeep.run.olderfile import older_file_risk

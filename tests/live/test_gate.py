@@ -364,7 +364,7 @@ def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, in
 def test_sentinel_candidate_that_died_in_a_switchover_erases_no_writes(
     lab: Lab, installed: Installed, persistence: Persistence, promoted: bool
 ) -> None:
-    """The old primary already replicates from the candidate (step 3 of run/steps/sentinelswitchover.py). The
+    """The old primary already replicates from the candidate (step 3 of run/steps/failover/sentinelswitchover.py). The
     candidate restarts with old data, before its promotion or before any Sentinel has noticed the promotion.
     """
     deployment = Sentinels.create(lab, installed, persistence)

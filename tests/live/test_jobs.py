@@ -14,7 +14,7 @@ import pytest
 
 from redkeep.errors import LockedError, RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.pastevents import events_of_deployment
+from redkeep.hosts.logs.pastevents import events_of_deployment
 from redkeep.hostscripts import script
 from redkeep.install import runtime
 from redkeep.model.events import Note, ignore

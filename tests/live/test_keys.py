@@ -17,7 +17,7 @@ from redkeep.keys.copying import CopyResult, copy
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.keys.tempserver import LoadOptions, binary_at, run_temporary_server
 from redkeep.model.events import ignore
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.live.fleets import Fleet, fleet
 from tests.live.servers import Server, running
 from tests.rescue.redisfill import contents, fill, saved_rdb

@@ -14,9 +14,9 @@ import pytest
 
 from redkeep.errors import LockedError
 from redkeep.hosts.base import RunningCommand
-from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
+from redkeep.hosts.facts.host import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
-from redkeep.model.lockholder import window_line
+from redkeep.model.state.lockholder import window_line
 from redkeep.state import lock
 from redkeep.state.heartbeat import beating
 from redkeep.state.lock import locked

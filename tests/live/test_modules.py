@@ -7,7 +7,7 @@ import pytest
 
 from redkeep.keys.activity import write_commands
 from redkeep.keys.primaries import primaries_at_url
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.cli import Redkeep
 from tests.live.servers import available, running
 from tests.modules import SEARCH

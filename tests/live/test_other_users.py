@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.facts import FactsQuery, gather_facts, listeners
+from redkeep.hosts.facts.host import FactsQuery, gather_facts, listeners
+from redkeep.hosts.facts.processes import ServerProcess, processes
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.processes import ServerProcess, processes
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.state.lock import locked
 from tests.cli import Redkeep
 from tests.live.servers import available, free_port

@@ -13,7 +13,8 @@ from redkeep.model.plan import Step
 from redkeep.run.context import Context
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
-from redkeep.run.steps import processes, sentinels
+from redkeep.run.steps import processes
+from redkeep.run.steps.replication import sentinels
 from tests.live.servers import available, until
 from tests.live.site import Site
 

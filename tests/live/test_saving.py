@@ -10,7 +10,7 @@ import pytest
 from redkeep.keys.flushing import flush_all
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.keys.saving import save_snapshots
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.servers import running

@@ -1,4 +1,4 @@
-"""``model/serverdefaults.json`` has what the servers report. As a program, this file writes the table."""
+"""``model/engine/serverdefaults.json`` has what the servers report. As a program, this file writes the table."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from redkeep.model import serverdefaults
-from redkeep.model.engine import Engine
-from redkeep.model.serverdefaults import defaults_of, series_of, with_usual_names
+from redkeep.model.engine import serverdefaults
+from redkeep.model.engine.serverdefaults import defaults_of, series_of, with_usual_names
+from redkeep.model.engine.versions import Engine
 from tests.live.servers import downloaded, until
 
 pytestmark = pytest.mark.live

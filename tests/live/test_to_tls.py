@@ -13,7 +13,7 @@ from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.sentinel import Sentinel
 
-from redkeep.model.tlsstage import TLS_OFFSET
+from redkeep.model.network.tlsstage import TLS_OFFSET
 from tests.killed import killed_after
 from tests.live import test_endpoint
 from tests.live.servers import until

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from tests.killed import apply_killed_after
 from tests.live.servers import Binary, available, downloaded
 from tests.live.site import Site

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.run.replicas import wait_for_replica
+from redkeep.run.replication.replicas import wait_for_replica
 from redkeep.run.snapshots import save_snapshot
 from redkeep.wire import replies
 from redkeep.wire.client import Client, direct

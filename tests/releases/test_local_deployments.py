@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from redkeep import __version__
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from tests.cli import Redkeep
 from tests.live.servers import Binary, downloaded
 from tests.live.site import Site, TlsSite

@@ -16,15 +16,15 @@ from redkeep.backup.owners import parse_owners
 from redkeep.backup.restore.request import Restored
 from redkeep.backup.summaries import parse_summary
 from redkeep.errors import DamagedRecord, NewerRecord
-from redkeep.hosts.keptcopies import read_kept
+from redkeep.hosts.facts.keptcopies import read_kept
 from redkeep.hosts.local import LocalHost
 from redkeep.model.deploymentfile.digest import digest
 from redkeep.model.deploymentfile.edit import Edit
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.formats import Format
+from redkeep.model.state.formats import Format
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity
-from redkeep.planning.migration.record import Migration
+from redkeep.planning.migrate.record import Migration
 from redkeep.run.drillrecord import saved_drills
 from redkeep.run.jobs.job import Job
 from redkeep.state import appliedfile, members
@@ -35,7 +35,7 @@ from redkeep.state.secrets.hostsecrets import newer_record
 from redkeep.state.secrets.rotation import next_phase, waiting_roles
 from redkeep.state.secrets.secretsfile import SecretsFile
 from redkeep.state.unfinished import Unfinished
-from redkeep.watch import history
+from redkeep.watch.history import store as history
 from tests.cli import Redkeep
 
 from .released import (

@@ -4,7 +4,7 @@ import asyncio
 import json
 import shlex
 
-from redkeep.hosts.runningcontainers import parse
+from redkeep.hosts.containers.running import parse
 
 OFFICIAL = "docker-entrypoint.sh"
 BITNAMI = "/opt/bitnami/scripts/redis/entrypoint.sh /opt/bitnami/scripts/redis/run.sh"
@@ -54,5 +54,5 @@ def with_files(monkeypatch, files, function, *arguments):
     async def read_file(host, container, path):
         return files.get(path, "")
 
-    monkeypatch.setattr("redkeep.hosts.containerlogins.read_file", read_file)
+    monkeypatch.setattr("redkeep.hosts.containers.logins.read_file", read_file)
     return asyncio.run(function(None, *arguments))

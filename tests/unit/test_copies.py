@@ -1,4 +1,6 @@
-"""One table of cases for the comparison of copies, in Python (model/copies.py) and in shell (hostscripts/lib/copies.sh)."""
+"""One table of cases for the comparison of copies, in Python (model/copies/comparison.py) and in shell
+(hostscripts/lib/copies.sh).
+"""
 
 import itertools
 import shlex
@@ -6,7 +8,7 @@ import shlex
 import pytest
 from tests.bash import call, info
 
-from redkeep.model.copies import best_of, compare, is_better, read_copy
+from redkeep.model.copies.comparison import best_of, compare, is_better, read_copy
 
 NOW = 1_800_000_000
 A, B, C, RANDOM = ("a" * 40, "b" * 40, "c" * 40, "d" * 40)

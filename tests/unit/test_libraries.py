@@ -14,7 +14,7 @@ import pytest
 from packaging.requirements import Requirement
 from tests.conftest import ROOT
 
-from redkeep.hosts import sshlibrary  # noqa: F401  imports asyncssh without its warnings
+from redkeep.hosts.ssh import library as sshlibrary  # noqa: F401  imports asyncssh without its warnings
 
 #: Modules whose public names are in their library's documentation.
 DOCUMENTED = {
@@ -73,7 +73,7 @@ def uses(sources: list[str]) -> Iterator[str]:
             if isinstance(node, ast.Import):
                 names = {alias.asname or alias.name: alias.name for alias in node.names}
                 yield from filter(_is_library, names.values())
-            elif isinstance(node, ast.ImportFrom) and node.module == "redkeep.hosts.sshlibrary":
+            elif isinstance(node, ast.ImportFrom) and node.module == "redkeep.hosts.ssh.library":
                 names = {alias.name: "asyncssh" for alias in node.names}
             elif isinstance(node, ast.ImportFrom) and not node.level and _is_library(node.module):
                 names = {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
@@ -129,7 +129,7 @@ def test_no_future_version_is_allowed_of_a_library_with_undocumented_uses(librar
         ("from rich.text import _re_whitespace", "rich.text._re_whitespace"),
         ("from pymysql import converters", "pymysql.converters"),
         ("import pymysql\npymysql.converters.encoders", "pymysql.converters"),
-        ("from redkeep.hosts.sshlibrary import asyncssh\nasyncssh.kex.get_kex_algs()", "asyncssh.kex"),
+        ("from redkeep.hosts.ssh.library import asyncssh\nasyncssh.kex.get_kex_algs()", "asyncssh.kex"),
         ("connection._force_close()", "_force_close"),
         ("import yaml\nclass Mine(yaml.SafeLoader): ...", "class(yaml.SafeLoader)"),
     ],

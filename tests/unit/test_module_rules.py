@@ -6,12 +6,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from redkeep.errors import RefusedError, ReplyError
-from redkeep.model.damagedcommand import judged_failure
-from redkeep.model.makersmodules import modules_line, unmatched
-from redkeep.model.modules import READS, WRITES, LoadedModule, Module
+from redkeep.model.datafiles.damagedcommand import judged_failure
+from redkeep.model.modules.installed import READS, WRITES, LoadedModule, Module
+from redkeep.model.modules.makersdata import modules_line, unmatched
 from redkeep.model.slots import key_slot
-from redkeep.planning.migration.latewrites import counters_of
-from redkeep.run.slotmoves.moduledata import require_no_rules
+from redkeep.planning.migrate.latewrites import counters_of
+from redkeep.run.slots.moduledata import require_no_rules
 from redkeep.wire.modulecommands import module_commands, writes_among
 from redkeep.wire.moduledata import search_indexes
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import redkeep
 from redkeep.errors import NodeUnreachable
 from redkeep.messages import tr
-from redkeep.model.lockholder import LockHolder, job_line, operator_line
+from redkeep.model.state.lockholder import LockHolder, job_line, operator_line
 from redkeep.run.jobs.records import error_as_json, error_from_json
 from redkeep.sending.outageerrors import kind_of, stored_error
 

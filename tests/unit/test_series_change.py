@@ -9,8 +9,8 @@ from tests.unit.planning.simulate import REDIS_7, _observation, apply_all, bare,
 from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_UP, setup_of
 
 from redkeep.alerts.ledger import parse_look
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
-from redkeep.model.hostseries import HostSeries, parse_host_series
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
+from redkeep.model.updates.hostseries import HostSeries, parse_host_series
 from redkeep.planning.derive import derive
 from redkeep.planning.health.series import series_conditions
 from redkeep.planning.hostfiles.series import outside_series

@@ -12,7 +12,7 @@ from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_
 
 from redkeep.doctor.rules import run_rules
 from redkeep.hostscripts import script
-from redkeep.model.checkup import HostView
+from redkeep.model.doctor.checkup import HostView
 from redkeep.model.health import Health
 from redkeep.model.topology import Observed
 from redkeep.model.troubles import ALERTS, TROUBLES, Alert, shell_limits

@@ -25,14 +25,14 @@ MAY_SLEEP = {
     "the mechanism": "run/waiting run/opening cli/terminal",
     "runs until it is stopped": """cli/commands/check cli/commands/demo doctor/top keys/memoryguard migrate/copy/keyjob
         migrate/replication/tunnel migrate/container/program
-        watch/clock watch/monitor sending/outbox watch/probe watch/reconnect""",
+        watch/clock watch/monitor sending/outbox watch/probes/probe watch/probes/reconnect""",
     "samples, or makes load": """clients/programs/redis_py/load clients/programs/redis_py/roles
         drill/eventlog meter/load migrate/steps/pause observe/usage/hotkeys
-        observe/usage/counters observe/usage/memorysurvey observe/usage/readings run/jobs/job run/slotmoves/throttle""",
-    "paces work": """keys/comparing migrate/copy/lastcopy run/slotmoves/keymover run/slotmoves/transfer
-        run/steps/sentinelswitchover run/steps/switchover""",
-    "repeats a failed request a few times": "backup/choosing hosts/ssh keys/primaries observe/visits sending/notify "
-    "wire/nodeview",
+        observe/usage/counters observe/usage/memorysurvey observe/usage/readings run/jobs/job run/slots/throttle""",
+    "paces work": """keys/comparing migrate/copy/lastcopy run/slots/keymover run/slots/transfer
+        run/steps/failover/sentinelswitchover run/steps/failover/switchover""",
+    "repeats a failed request a few times": "backup/choosing hosts/ssh/host keys/primaries observe/visits "
+    "sending/notify wire/nodeview",
     "has no operator to speak to, and has a time limit": """alerts/deliver window/reports
         window/round window/turn""",
     "lets other tasks have a few turns, and takes no time": "hosts/batch",

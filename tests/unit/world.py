@@ -16,7 +16,7 @@ from unittest.mock import AsyncMock
 from tests.unit.planning.test_promotions import situation
 
 from redkeep.errors import NodeUnreachable, RedkeepError
-from redkeep.model.datadisk import DataPlace
+from redkeep.model.datafiles.datadisk import DataPlace
 from redkeep.model.events import ignore
 from redkeep.model.topology import BAR, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 
 from redkeep.alerts.settings import Settings, host_in
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.troubles import ALERTS, Alert
 from redkeep.model.troubles.table import FAILOVER, MISSING_WRITES, NO_WRITES, NODE_DOWN
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 
 RECIPIENTS = Format(

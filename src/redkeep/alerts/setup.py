@@ -20,7 +20,7 @@ from redkeep.install import runtime
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.run.session import Session

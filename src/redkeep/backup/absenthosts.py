@@ -12,13 +12,13 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import LAUNCHER, script
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.files import RemoteFile
-from redkeep.planning.confirmed import confirmed_primaries
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
+from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import GateSettings, gate_env, shell_variables
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.switchover import is_primary
 from redkeep.run.session import Session
 
 

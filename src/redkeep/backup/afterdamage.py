@@ -11,7 +11,7 @@ from redkeep.backup.hosts import read_owner
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.sizes import iso_time
+from redkeep.model.typed.sizes import iso_time
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 

@@ -20,9 +20,9 @@ from redkeep.backup.modules import modules_json, newest_of, recorded_modules
 from redkeep.errors import NewerRecord, RefusedError
 from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.formats import MALFORMED, Format
-from redkeep.model.modules import LoadedModule
+from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
+from redkeep.model.state.formats import MALFORMED, Format
 from redkeep.model.values import Value
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)  # the date and time in UTC: 20261224-140305

@@ -34,10 +34,10 @@ from redkeep.keys.datafiles.gaps import Span, spans
 from redkeep.keys.datafiles.replay import for_replay, words_of
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run, again
+from redkeep.model.backup.flushes import Flush, own_flushes, parse_flushes
 from redkeep.model.finding import either
-from redkeep.model.flushes import Flush, own_flushes, parse_flushes
-from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS
+from redkeep.model.typed.sizes import iso_time
 
 #: The path of one piece in the store: HOST-PORT/CHAIN_ID/START-END-UNTIL.aof.gz. The piece has the bytes START to END
 #: of the commands. With this piece, the chain has every write up to the Unix time UNTIL.

@@ -22,7 +22,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import by_key, either, listed
-from redkeep.model.sizes import iso_time
+from redkeep.model.typed.sizes import iso_time
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import use_saved_key

@@ -37,11 +37,11 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.finding import by_key
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
-from redkeep.planning.budget import load_needs, save_needs
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.memory.budget import load_needs, save_needs
 from redkeep.run.door import begin_change
 from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.observing import current_state

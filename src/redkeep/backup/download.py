@@ -29,7 +29,7 @@ from redkeep.keys.tempserver import (
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.sizes import iso_time
+from redkeep.model.typed.sizes import iso_time
 from redkeep.run.progress import ProgressMeter
 
 #: Number of databases in the temporary server. It is high so that a snapshot with any usual setting can be loaded.

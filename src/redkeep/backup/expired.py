@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 
 from redkeep.keys.primaries import Primaries
-from redkeep.model.typedkeys import pattern_bytes
+from redkeep.model.keys.typedpatterns import pattern_bytes
 from redkeep.model.values import Value
 
 #: The script writes its counts to this database, which is above those of any backup.

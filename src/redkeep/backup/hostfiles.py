@@ -12,12 +12,12 @@ from redkeep.backup.timer import script_path, units
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import script
 from redkeep.install import runtime
-from redkeep.model.files import RemoteFile
-from redkeep.model.sftpaddress import SftpAddress
-from redkeep.planning import budget
+from redkeep.model.backup.sftpaddress import SftpAddress
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import CURRENT_SYSTEM, HostSystem
+from redkeep.planning.memory import budget
 from redkeep.run.health.backuptimes import store_id
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP

@@ -31,11 +31,11 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit, Note
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import HostFacts
-from redkeep.planning.budget import TOOLS_BYTES
 from redkeep.planning.derive import State
-from redkeep.run.backuphooks import owner_record
+from redkeep.planning.memory.budget import TOOLS_BYTES
+from redkeep.run.backup import owner_record
 from redkeep.run.preconditions import require_majority
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP

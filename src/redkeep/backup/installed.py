@@ -10,7 +10,7 @@ from redkeep.backup.hostfiles import digests_on, settings_text, wanted_files
 from redkeep.backup.hosts import read_owner
 from redkeep.backup.owners import Owner
 from redkeep.install import rclone
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.session import Session

@@ -20,10 +20,10 @@ from redkeep.keys.datafiles.imports import imports_note, remove_imports
 from redkeep.keys.scratch import scratch_folder
 from redkeep.keys.tempserver import Binary, LoadFailed, binary_at
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, Flavor, Version
+from redkeep.model.engine.versions import Engine, Flavor, Version
 from redkeep.model.events import Emit, Note
-from redkeep.model.keytally import Tally
-from redkeep.model.memoryuse import KeysReport
+from redkeep.model.keys.tally import Tally
+from redkeep.model.memory.contents import KeysReport
 from redkeep.observe.usage.memory import KeySource, measure_keys
 from redkeep.run.progress import ProgressMeter
 

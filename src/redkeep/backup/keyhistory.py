@@ -26,9 +26,9 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
-from redkeep.model.keytally import Tally, growth
-from redkeep.model.memoryuse import KeysReport, ProcessMemory
-from redkeep.model.sizes import duration
+from redkeep.model.keys.tally import Tally, growth
+from redkeep.model.memory.contents import KeysReport, ProcessMemory
+from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.keyscan import databases_in
 from redkeep.observe.usage.memory import process_memory
 from redkeep.run.opening import open_deployment

@@ -9,14 +9,14 @@ from typing import Any
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.modules import LoadedModule
+from redkeep.model.modules.installed import LoadedModule
 
 #: A receipt has an underscore in place of each such byte of a name.
 _UNSAFE = re.compile(rb"[^\w.-]")
 
 
 def recorded_modules(receipt: Mapping[str, Any]) -> tuple[LoadedModule, ...]:
-    """Raises one of ``MALFORMED`` (``model/formats.py``)."""
+    """Raises one of ``MALFORMED`` (``model/state/formats.py``)."""
     pairs = (word.split("=") for word in receipt.get("modules", "").split())
     return tuple(LoadedModule(_as_recorded(name), int(version)) for name, version in pairs)
 

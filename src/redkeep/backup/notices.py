@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.backup.owners import Catalog
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.sizes import duration
+from redkeep.model.typed.sizes import duration
 from redkeep.state.secrets.passwords import use_saved_key
 
 #: Hosts that back up their writes use the store every minute.

@@ -24,7 +24,7 @@ from redkeep.errors import DamagedRecord, RefusedError, UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 
 OWNER = Format(

@@ -23,10 +23,10 @@ from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
+from redkeep.model.backup.running import RunningBackup
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import listed
-from redkeep.model.runningbackup import RunningBackup
-from redkeep.model.transfer import RateMeter
+from redkeep.model.network.transfer import RateMeter
 from redkeep.model.values import Value
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.state.lock import gave_way_error

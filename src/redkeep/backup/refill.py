@@ -16,13 +16,13 @@ from redkeep.backup.reading import read_catalog
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import again
-from redkeep.model.modules import LoadedModule
-from redkeep.model.sizes import iso_time
+from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.slots import in_ranges
+from redkeep.model.typed.sizes import iso_time
 from redkeep.model.values import Value
+from redkeep.planning.backup.refill import Refill
 from redkeep.planning.derive import State
-from redkeep.planning.refill import Refill
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.run.context import Context
 from redkeep.run.session import Session
 

@@ -26,16 +26,16 @@ from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, read_catalog, warn_of_unreadable
 from redkeep.backup.store import remotes
 from redkeep.errors import RedkeepError, UsageError
-from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.ssh.hostkeys import HostKeys
 from redkeep.hostscripts import script as script_text
 from redkeep.install import rclone
 from redkeep.keys.tempserver import binary_at
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.values import Value
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
@@ -204,7 +204,7 @@ async def _local_script(spec: Spec, file: Path, root: Path, emit: Emit) -> Scrip
 
 def _owner_ssh(spec: Spec, file: Path, address: SftpAddress) -> str:
     """Returns the owner's login at the store, as rclone reads a command: like CSV, with spaces."""
-    from redkeep.hosts.sshconfig import Destination, own_config_options  # slow to import
+    from redkeep.hosts.ssh.config import Destination, own_config_options  # slow to import
 
     member = address.among(spec.hosts)
     destination = Destination.parse(member.ssh if member else address.login)

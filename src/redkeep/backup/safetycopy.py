@@ -17,7 +17,7 @@ from redkeep.keys.moduledata import module_types, modules_of
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, binary_at, run_temporary_server
 from redkeep.messages import tr
-from redkeep.model.engine import Version
+from redkeep.model.engine.versions import Version
 from redkeep.model.events import Emit, Note
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session

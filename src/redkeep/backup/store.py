@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from redkeep.model.backup.s3address import S3Address
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.deploymentfile.sections import BackupSpec
-from redkeep.model.s3address import S3Address
-from redkeep.model.sftpaddress import SftpAddress
 
 
 def remotes(section: BackupSpec, deployment_name: str) -> dict[str, str]:

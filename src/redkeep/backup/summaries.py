@@ -11,10 +11,10 @@ from redkeep.backup.backups import Backup
 from redkeep.backup.reading import Script
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
-from redkeep.model.keypatterns import MAX_SHOWN_NAME_BYTES, shown_name
-from redkeep.model.keytally import Row, Tally
-from redkeep.model.memoryuse import LargeKey
+from redkeep.model.keys.patterns import MAX_SHOWN_NAME_BYTES, shown_name
+from redkeep.model.keys.tally import Row, Tally
+from redkeep.model.memory.contents import LargeKey
+from redkeep.model.state.formats import Document, Format
 
 SUMMARY = Format(tr("the summary of a backup's keys"), tr("add --all, which measures the backup itself"))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from redkeep.hostscripts import LAUNCHER
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import CURRENT_SYSTEM, HostSystem
 

@@ -14,8 +14,8 @@ from datetime import UTC, date, datetime, timedelta, timezone
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
-from redkeep.model.sizes import iso_time
-from redkeep.model.typedtext import plain
+from redkeep.model.typed.sizes import iso_time
+from redkeep.model.typed.text import plain
 
 _MAX_LENGTH = 100
 #: Seconds that the hosts' clocks may be ahead of this computer's.

@@ -17,16 +17,16 @@ from redkeep.bench.hostfacts import measure_host, measure_network
 from redkeep.errors import EngineError, RefusedError, UsageError, WireError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.hostscripts import invocation
 from redkeep.install import condaforge
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.pem import pem_text
 from redkeep.model.slots import hash_tag
-from redkeep.model.targets import Access, names_container, parse_target
+from redkeep.model.typed.pem import pem_text
+from redkeep.model.typed.targets import Access, names_container, parse_target
 from redkeep.model.values import Value
 from redkeep.observe.vantages import HostSelection, vantage_points
 from redkeep.run.targethosts import target_hosts

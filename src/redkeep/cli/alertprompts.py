@@ -8,8 +8,8 @@ from collections.abc import Callable
 from redkeep.cli.inputs import ask_secret
 from redkeep.cli.output import err, wrapped
 from redkeep.messages import tr
-from redkeep.model.recipients import apprise_url, own_webhook
-from redkeep.model.typedtext import pasted
+from redkeep.model.typed.recipients import apprise_url, own_webhook
+from redkeep.model.typed.text import pasted
 
 
 def ask_recipient(prompt: str, read: Callable[[str], str] = ask_secret) -> str:

@@ -12,11 +12,11 @@ from redkeep.backup.owners import Catalog, Stored
 from redkeep.cli.output import clean, table, wrapped
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
+from redkeep.model.backup.flushes import way_back
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import by_key, listed
-from redkeep.model.flushes import way_back
-from redkeep.model.modules import LoadedModule
-from redkeep.model.sizes import human, iso_time
+from redkeep.model.modules.installed import LoadedModule
+from redkeep.model.typed.sizes import human, iso_time
 
 #: The text shows this number of an owner's newest ranges and flushes. JSON has all.
 _MAX_RANGES = 5

@@ -16,7 +16,7 @@ from typing import Any
 
 from redkeep.cli.htmlreport import page
 from redkeep.cli.output import clean, wrapped
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 _METRICS = {
     "throughput": "operations a second",

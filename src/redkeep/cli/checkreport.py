@@ -25,7 +25,7 @@ from redkeep.messages.columns import left, width
 from redkeep.messages.language import CHINESE, language
 from redkeep.messages.translation import translated
 from redkeep.model.advice import SUBJECT, Run, for_each
-from redkeep.model.engineverdict import table_age
+from redkeep.model.engine.verdict import table_age
 from redkeep.model.finding import Finding, by_key, listed
 
 if TYPE_CHECKING:

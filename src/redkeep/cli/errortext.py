@@ -12,7 +12,7 @@ from redkeep.messages import tr
 from redkeep.messages.columns import wrap_wide
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.typedtext import decode
+from redkeep.model.typed.text import decode
 
 
 def read_text(argument: str) -> str:

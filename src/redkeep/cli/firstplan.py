@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from redkeep.cli.output import table
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.model.advice import Run
-from redkeep.model.containers import proxy_host
+from redkeep.model.containers.bridges import proxy_host
+from redkeep.model.failover.survival import Survival, named_losses
 from redkeep.model.finding import by_key, listed
-from redkeep.model.sizes import duration, human
-from redkeep.model.survival import Survival, named_losses
+from redkeep.model.typed.sizes import duration, human
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

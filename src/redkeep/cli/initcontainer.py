@@ -14,8 +14,8 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.migrate.container.initfile import examine, new_answers, write_file
 from redkeep.model.advice import SUBJECT, Run
-from redkeep.model.container import ContainerName
-from redkeep.model.targets import Access
+from redkeep.model.containers.container import ContainerName
+from redkeep.model.typed.targets import Access
 from redkeep.usecases.init import STORE_FOLDER, Answers, parse_host, render, require_new
 
 

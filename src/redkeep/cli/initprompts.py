@@ -294,9 +294,9 @@ def with_store_alerts_and_window(answers: Answers) -> Answers:
 
 def _ask_store(hosts: tuple[dict[str, str], ...]) -> str:
     """Returns the value of ``backup.to``, or an empty string for Enter."""
+    from redkeep.model.backup.typedstore import backup_location
     from redkeep.model.deploymentfile.problems import BadValue
-    from redkeep.model.typedstore import backup_location
-    from redkeep.model.typedtext import without_broken_characters
+    from redkeep.model.typed.text import without_broken_characters
 
     host = next((each for each in hosts if "witness" in each), hosts[-1])
     own = (
@@ -344,7 +344,7 @@ def _with_window(answers: Answers) -> Answers:
 
 def _ask_window(answers: Answers) -> str:
     """Returns the value of ``updates.window``, or an empty string for no."""
-    from redkeep.model.timezones import local_zone
+    from redkeep.model.typed.timezones import local_zone
 
     err("\n" + wrapped(_WINDOW_QUESTION))
     zone = local_zone()
@@ -365,7 +365,7 @@ def _ask_window(answers: Answers) -> str:
 
 def _parsed_window(typed: str, zone: str) -> str:
     """A window without a time zone gets ``zone``. Raises ``ValueError``."""
-    from redkeep.model.window import Window
+    from redkeep.model.window.hours import Window
 
     try:
         return str(Window.parse(typed))
@@ -405,7 +405,7 @@ def _ask(
 
     The ``choices``, and the special ``words`` of a free answer, can be typed in Chinese.
     """
-    from redkeep.model.typedtext import plain, without_broken_characters
+    from redkeep.model.typed.text import plain, without_broken_characters
 
     while True:
         answer = plain(

@@ -27,7 +27,7 @@ from redkeep.smallfiles import read_small
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 DEFAULT_FILE = Path("redkeep.yaml")
 #: If the user gives a URL instead of a deployment file, these environment variables provide the ``alerts:`` section.
@@ -50,7 +50,7 @@ def load_for_apply(file: Path) -> tuple[Spec, str | None]:
     try:
         managed = load(without_adopted(_read(file), str(file)), str(file))
     except SpecError as error:
-        from redkeep.model.migrateadvice import migrate_instead, source_url
+        from redkeep.model.migrate.advice import migrate_instead, source_url
 
         advice = migrate_instead(source_url(spec), spec.mode)
         error.next += tr(
@@ -77,14 +77,14 @@ def load_spec(file: Path) -> Spec:
 def with_adopted_key(file: Path, adopted: bool) -> bytes:
     """Returns the file's content with or without ``adopted: true``, in the file's encoding and with its line ends."""
     from redkeep.model.deploymentfile.adoptedkey import with_adopted, without_adopted
-    from redkeep.model.typedtext import encode_like
+    from redkeep.model.typed.text import encode_like
 
     text = (with_adopted if adopted else without_adopted)(_read(file), str(file))
     return encode_like(read_small(file), text)
 
 
 def _read(file: Path) -> str:
-    from redkeep.model.typedtext import NotText, decode
+    from redkeep.model.typed.text import NotText, decode
 
     try:
         return decode(read_small(file))
@@ -124,7 +124,7 @@ def load_target_or_file(target: str, file: Path) -> Spec:
     if not target:
         return load_spec(file)
     from redkeep.model.deploymentfile.load import load
-    from redkeep.model.targets import parse_target
+    from redkeep.model.typed.targets import parse_target
 
     parsed = parse_target(target)
     alerts: dict[str, object] = {}
@@ -156,7 +156,7 @@ def read_password(file: Path | None) -> str:
         return next(filter(None, values), "")
     if str(file) == "-" and sys.stdin.isatty():
         return ask_secret(tr("Password: "))
-    from redkeep.model.typedtext import NotText, decode
+    from redkeep.model.typed.text import NotText, decode
 
     try:
         return decode(_first_line_of_stdin() if str(file) == "-" else read_small(file)).partition("\n")[0]
@@ -179,7 +179,7 @@ def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:
         return access
     if spec.application.enabled or access.user:
         return replace(access, password=access.password or _adopted_password(spec, file))
-    from redkeep.model.oldlogin import USER_VARIABLE, old_user
+    from redkeep.model.migrate.oldlogin import USER_VARIABLE, old_user
     from redkeep.usecases.url import ACL_USERS, stored_password
 
     # The user default is off: in a released deployment, or on servers that were set up by hand.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from redkeep.cli.output import bullets, clean, wrapped
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.lossnotices import (
+from redkeep.model.copies.lossnotices import (
     INCOMPLETE,
     WAITING,
     cause,
@@ -17,14 +17,14 @@ from redkeep.model.lossnotices import (
     missing_writes,
     no_files,
 )
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.kept.records import Dismissed, Listing
     from redkeep.kept.recovery import Comparison, Comparisons, Request
     from redkeep.kept.undo import Undone
     from redkeep.keys.comparing import Difference
-    from redkeep.model.kept import KeptCopy
+    from redkeep.model.copies.kept import KeptCopy
 
 _BEFORE_RESTORE = tr("This copy is from before a restore, which has replaced its keys on purpose.")
 _FOREIGN = tr("This copy has the keys of another server, which do not belong into the deployment.")

@@ -10,8 +10,8 @@ from redkeep.cli import keysreport
 from redkeep.cli.htmlreport import page
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.messages.translation import translated
-from redkeep.model.memoryuse import Growth, KeysReport, MemoryUse
-from redkeep.model.sizes import human
+from redkeep.model.memory.contents import Growth, KeysReport, MemoryUse
+from redkeep.model.typed.sizes import human
 
 #: The patterns that get a tile of their own, and those that get a line in the chart.
 _TILES, _LINES = 40, 6

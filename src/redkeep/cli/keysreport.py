@@ -1,4 +1,4 @@
-"""The text of ``redkeep keys``. Names of keys arrive as printable text (``key_text`` in model/keypatterns.py)."""
+"""The text of ``redkeep keys``. Names of keys arrive as printable text (``key_text`` in model/keys/patterns.py)."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from redkeep.cli.output import WIDTH, bullets, clean, wrapped
 from redkeep.messages import tr, tr_in, trn
 from redkeep.messages.columns import left, right, width
 from redkeep.messages.translation import translated, translated_if_marked
-from redkeep.model.memoryuse import Growth, KeysReport, LargeKey, MemoryUse, Pattern, ProcessMemory
-from redkeep.model.sizes import human
+from redkeep.model.memory.contents import Growth, KeysReport, LargeKey, MemoryUse, Pattern, ProcessMemory
+from redkeep.model.typed.sizes import human
 
 _PATTERNS, _LARGEST, _GROWN = 15, 10, 10
 _SIZE, _KEYS, _TYPE = tr_in("column", "size"), tr_in("column", "keys"), tr_in("column", "type")

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from redkeep.cli.output import wrapped_lines
 from redkeep.cli.terminal import PlainView
-from redkeep.model.typedtext import without_broken_characters
+from redkeep.model.typed.text import without_broken_characters
 
 #: The index of the local modes, such as ECHO, in the list that ``tcgetattr`` returns.
 _LOCAL_MODES = 3

@@ -9,7 +9,7 @@ from redkeep.cli.output import clean, wrapped, wrapped_lines
 from redkeep.messages import joined, tr
 from redkeep.migrate.result import PROXIES_PAUSE, ComposeEdit, MigrationResult, OldClient
 from redkeep.model.advice import Run
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 
 _MAX_LIST_LINES = 10
 #: ``MigrationResult.blocked`` -> the warning.

@@ -132,7 +132,7 @@ def _access_from_options(
         False, "--allow-clear-text", help="Allow sending the password unencrypted to public addresses."
     ),
 ) -> Any:
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
     password = read_password(password_file)
     return Access(user, password, ca, trust_discovered, allow_clear_text, cert=cert, key=key)

@@ -39,7 +39,7 @@ def run[T](
     from redkeep.cli.terminal import Confirmations, progress_view
     from redkeep.model.advice import SUBJECT
     from redkeep.model.events import REPORT_TO
-    from redkeep.model.prompts import TERMINAL
+    from redkeep.model.typed.prompts import TERMINAL
     from redkeep.tasks import in_background
 
     async def main() -> T:

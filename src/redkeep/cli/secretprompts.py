@@ -6,7 +6,7 @@ import asyncio
 
 from redkeep.cli.alertprompts import ask_heartbeat, ask_recipient
 from redkeep.messages import tr
-from redkeep.model.prompts import TERMINAL
+from redkeep.model.typed.prompts import TERMINAL
 from redkeep.usecases.apply.services import Secret
 
 #: The consoles' names for the two keys of a bucket.

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def services_of(spec: Spec, approve: Approve, emit: Emit) -> tuple[list[Service], Store]:
     """The proxy and backups also without their keys, because their set-up removes them. A step removes the alerts."""
     from redkeep.backup import refill, setup
-    from redkeep.model.sftpaddress import SftpAddress
+    from redkeep.model.backup.sftpaddress import SftpAddress
     from redkeep.usecases.apply.httpproxy import HTTP_PROXY
     from redkeep.usecases.apply.survivingdata import Store
 

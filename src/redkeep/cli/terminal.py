@@ -20,7 +20,7 @@ from redkeep.messages.translation import translated
 from redkeep.model.events import Approval, Event, Note, Progress, StageStarted, StepDone, StepStarted, Waiting
 from redkeep.model.finding import listed
 from redkeep.model.plan import STAGES, Step
-from redkeep.model.typedtext import is_yes
+from redkeep.model.typed.text import is_yes
 
 if TYPE_CHECKING:
     from rich.status import Status

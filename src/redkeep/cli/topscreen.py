@@ -17,7 +17,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.messages.columns import right
 from redkeep.messages.translation import translated, translated_if_marked
 from redkeep.model.advice import Run
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.doctor.topreport import KeyRow, ServerRow, TopReport

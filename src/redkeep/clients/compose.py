@@ -10,7 +10,7 @@ from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.clients.settings import ConnectionDetails, SettingsFile
 from redkeep.messages import tr
 from redkeep.model.advice import again
-from redkeep.model.containers import HOST_NAME
+from redkeep.model.containers.bridges import HOST_NAME
 
 #: The copy of the CA's certificate beside the Compose file, and its place in the container.
 CA_COPY, _CA_MOUNT = "redkeep-ca.crt", "/etc/redkeep/ca.crt"

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
 from redkeep.model.finding import listed
 
 HOST_GATEWAY, _USUAL_PORT = "host-gateway", "6379"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 
-from redkeep.model.timing import Timing
+from redkeep.model.failover.timing import Timing
 
 #: Limits of the reply timeout. The minimum leaves time for a slow command or a TCP retransmission.
 _MIN_REPLY_MS, _MAX_REPLY_MS = 1_000, 3_000

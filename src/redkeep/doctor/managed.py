@@ -10,15 +10,15 @@ from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
-from redkeep.model.checkup import Checkup, HostView, Node, Origin, SkippedHost, Vantage, Visit
-from redkeep.model.damagedcommand import judged_failure
+from redkeep.model.copies.kept import possible_losses
+from redkeep.model.datafiles.damagedcommand import judged_failure
 from redkeep.model.deploymentfile.hosts import network_of
-from redkeep.model.kept import possible_losses
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.doctor.checkup import Checkup, HostView, Node, Origin, SkippedHost, Vantage, Visit
+from redkeep.model.doctor.nodedetails import ServerLog
+from redkeep.model.logs.timeline import CHECKED_PERIOD
+from redkeep.model.network.privateranges import is_private
 from redkeep.model.plan import Step
-from redkeep.model.privateranges import is_private
-from redkeep.model.timeline import CHECKED_PERIOD
+from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.clientside import with_client_side
 from redkeep.observe.discovery import visit_from_all
@@ -33,25 +33,25 @@ from redkeep.observe.usage.memorysurvey import with_memory
 from redkeep.observe.usage.survey import Connect, with_usage
 from redkeep.observe.vantages import VantagePoints
 from redkeep.observe.visits import PATIENCE, TIMEOUT, NodeReport, Route, Visitor, examine_node
-from redkeep.planning.alertstatus import AlertStatus
 from redkeep.planning.containers import blocked_networks
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.failover.recovery import load_remedy, promotions
+from redkeep.planning.health.alertstatus import AlertStatus
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.identity import stored_modules
-from redkeep.planning.migration.record import MIGRATE
-from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
+from redkeep.planning.migrate.record import MIGRATE
+from redkeep.planning.network.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
-from redkeep.planning.recovery import load_remedy, promotions
 from redkeep.planning.window.ownupdater import reboots_together
 from redkeep.run.edits.aofscan import at_next_start
-from redkeep.run.fixes import known_updates, state_and_software
 from redkeep.run.health.applied import as_applied
 from redkeep.run.health.assess import assess
 from redkeep.run.health.loadfailures import start_logs
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session
+from redkeep.run.updates import known_updates, state_and_software
 from redkeep.state.lock import lock_holder, window_turn
 from redkeep.wire.client import Client, Opener, direct
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Literal
 
 from redkeep.doctor.repairs.repair import RepairInput, Repairs
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Severity
 from redkeep.model.topology import Address
 from redkeep.model.values import Value

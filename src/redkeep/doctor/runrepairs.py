@@ -19,7 +19,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.finding import listed
 from redkeep.model.plan import Step

@@ -15,14 +15,14 @@ from redkeep.doctor.topreport import TopReport, top_report
 from redkeep.errors import RedkeepError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
-from redkeep.model.targets import Access, Target
+from redkeep.model.typed.targets import Access, Target
 from redkeep.model.values import Value
 from redkeep.observe.hostfacts import is_here
 from redkeep.observe.usage.culprits import HOT_KEYS, with_culprits

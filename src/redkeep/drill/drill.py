@@ -24,10 +24,11 @@ from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.drill.proxyload import proxy_load, wait_for_proxies
 from redkeep.errors import HostError, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
-from redkeep.hosts.keptcopies import read_kept, record_now
+from redkeep.hosts.facts.keptcopies import read_kept, record_now
 from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.advice import Run
+from redkeep.model.copies.kept import KeptCopy, possible_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import (
     FAULTS,
@@ -41,7 +42,6 @@ from redkeep.model.drill import (
     ShardImpact,
 )
 from redkeep.model.events import Approval, Approve, Emit, Note
-from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run import drillrecord, measure

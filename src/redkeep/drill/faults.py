@@ -30,7 +30,7 @@ def cause_script(fault: FaultScripts, *, name: str, seconds: float, systemd: boo
 
     ``name`` is a unique name for the timer. ``folder`` is Redkeep's base folder on the host.
     """
-    # With this record, redkeep check does not report the fault as a crash (hosts/pastevents.py).
+    # With this record, redkeep check does not report the fault as a crash (hosts/logs/pastevents.py).
     record = f'{{ echo "$(date +%s) {int(seconds)}" >>{shlex.quote(folder)}/drills; }} 2>/dev/null || true'
     if not fault.undo:
         return f"set -e\n{fault.cause}\n{record}"

@@ -10,7 +10,7 @@ from redkeep.meter.hostclient import HostClient, connect_from_host
 from redkeep.meter.load import Load, WriteStream
 from redkeep.model.drill import HOST_FAULTS, FaultTarget
 from redkeep.planning.derive import State
-from redkeep.planning.endpoint import reachable_proxies
+from redkeep.planning.endpoint.proxies import reachable_proxies
 from redkeep.run import measure
 from redkeep.run.session import Session
 

@@ -12,8 +12,8 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
 from redkeep.model.topology import Observed, Role, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.placing.placement import Placement, majority
-from redkeep.planning.placing.survival import after_loss
+from redkeep.planning.failover.survival import after_loss
+from redkeep.planning.placement.assignment import Placement, majority
 
 #: Drills are refused above this fraction of memory in use: the test keys could evict the application's keys.
 MAX_MEMORY_USE = 0.8

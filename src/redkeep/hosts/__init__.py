@@ -1,0 +1,1 @@
+"""Commands and files on a host. ``base.py`` is the interface, ``ssh/`` the transport, and ``facts/`` reads a host."""

@@ -24,7 +24,7 @@ from redkeep.hosts.shell import GRACE_SECONDS, as_user, install_script, sha256
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.tasks import Ahead
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -14,7 +14,7 @@ from redkeep.hosts.result import Result
 
 #: Turns of the event loop that a script waits for others. Each nested ``gather`` begins its calls one turn later.
 _TURNS = 8
-#: Linux allows 128 KB for one argument, and ``launch.py`` escapes the script.
+#: Linux allows 128 KB for one argument, and ``ssh/launch.py`` escapes the script.
 _MAX_CHARACTERS = 40_000
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from redkeep.hostscripts import script
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 
 #: Seconds between SIGTERM and SIGKILL for a command that timed out.
 GRACE_SECONDS = 2.0

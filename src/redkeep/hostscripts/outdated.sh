@@ -9,7 +9,7 @@
 # Files in BASE/outdated:
 #   servers/ADDRESS,PORT   a mark, with the name of the host. The gate reads it too (is_outdated)
 #   generation             that of unfinished.json at the restore; see note_restore in backup/missed.sh
-#   replaced-HOST          the time at which all keys were replaced without this host; see model/kept.py
+#   replaced-HOST          the time at which all keys were replaced without this host; see model/copies/kept.py
 #   settings, unit         like gate.env, but with the admin user; the text of the unit
 # SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings file assigns these variables.
 # shellcheck disable=SC2015,SC2153

@@ -2,7 +2,7 @@
 # salvage look|cut DATA_FOLDER SERVER AOF ERROR [NAME]: makes the damaged files of a stopped server loadable.
 #
 # AOF is "yes" if the server loads an append-only file. ERROR is the server's error, for the record of the kept copy.
-# NAME is the damaged name of a command (model/damagedcommand.py), which the engine's checker does not notice.
+# NAME is the damaged name of a command (model/datafiles/damagedcommand.py), which the engine's checker does not notice.
 # Runs as the servers' user. "look" changes nothing. Both print one of these lines first:
 #   intact                 the engine's checker finds no damage
 #   repeated               NAME occurs several times, so it is a real command
@@ -126,7 +126,7 @@ echo "$VERDICT"
 if [[ $ACTION != cut || $VERDICT == intact || $VERDICT == repeated ]]; then exit 0; fi
 id=$(keep_damaged '' "$ERROR")
 echo "kept $id"
-# Earlier errors in the log no longer count: see model/loadfailure.py. The gate needs the new files to be newer than the log.
+# Earlier errors in the log no longer count: see model/datafiles/loadfailure.py. The gate needs the new files to be newer than the log.
 echo "redkeep salvage: the damaged files were replaced" >>server.log
 sleep 0.1
 case $VERDICT in

@@ -13,7 +13,7 @@ from pathlib import Path
 from redkeep.errors import EngineError
 from redkeep.hosts.shell import sha256
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, Flavor, Version
+from redkeep.model.engine.versions import Engine, Flavor, Version
 from redkeep.model.values import Value
 
 

@@ -1,6 +1,6 @@
 """``source: binary``: uses a server program that is already on the host, at the path in the deployment file.
 
-A deployment that was taken over uses a copy of it (``planning/ownprogram.py``).
+A deployment that was taken over uses a copy of it (``planning/takeover/ownprogram.py``).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from redkeep.install.installation import (
 )
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import EngineRequest, Installed
+from redkeep.model.engine.versions import EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
 

@@ -27,9 +27,9 @@ from redkeep.install.installation import (
 )
 from redkeep.install.unpacking import is_whole
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
+from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Installed, Version
 from redkeep.model.topology import HostFacts
-from redkeep.planning.placing.preflight import MIN_GLIBC
+from redkeep.planning.placement.preflight import MIN_GLIBC
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:

@@ -11,20 +11,20 @@ from dataclasses import replace
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.hosts.processes import package_of
+from redkeep.hosts.facts.processes import package_of
 from redkeep.install import installers, package, releases
 from redkeep.install.installation import Forecast, Installation
 from redkeep.messages import joined, tr
-from redkeep.model.endoflife import is_distro_package
-from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed
-from redkeep.model.engineverdict import judge
+from redkeep.model.engine.endoflife import is_distro_package
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.verdict import judge
+from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Installed
 from redkeep.model.finding import listed
-from redkeep.model.process import Package
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
-from redkeep.planning.engineoption import Option
-from redkeep.planning.enginerecord import EngineRecord, from_repository
-from redkeep.planning.placing.unsafesettings import one_way_failover_risk
+from redkeep.planning.edits.unsafesettings import one_way_failover_risk
+from redkeep.planning.engine.option import Option
+from redkeep.planning.engine.record import EngineRecord, from_repository
 from redkeep.planning.window.supply import lacking_fixes
 
 

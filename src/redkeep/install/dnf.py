@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 
 from redkeep.hostscripts import invocation
-from redkeep.model.packageversions import newest_first
+from redkeep.model.updates.packageversions import newest_first
 from redkeep.model.values import Value
 
 

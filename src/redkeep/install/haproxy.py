@@ -10,9 +10,9 @@ from redkeep.install.package import PackageManager, package_manager
 from redkeep.install.packagequery import query_packages
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.proxy import OLDEST_HAPROXY
+from redkeep.model.endpoint import OLDEST_HAPROXY
 from redkeep.model.topology import HostFacts
-from redkeep.planning.endpoint import too_old
+from redkeep.planning.endpoint.proxies import too_old
 
 _PACKAGE, _UNIT = "haproxy", "haproxy.service"
 #: An installation might have to wait for another installation.

@@ -10,11 +10,11 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
-from redkeep.model.engine import Engine, EngineRequest, Installed
-from redkeep.model.packageversions import version_matches
-from redkeep.model.process import Package
-from redkeep.model.repository import Repository
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.repository import Repository
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
+from redkeep.model.updates.packageversions import version_matches
 from redkeep.model.values import Value
 
 #: A function that shows the operator a one-line message.

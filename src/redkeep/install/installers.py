@@ -20,7 +20,7 @@ from typing import Any
 from redkeep.errors import EngineError, HostError
 from redkeep.hosts.base import Host
 from redkeep.install.installation import Ask, Forecast, Installation, Notify
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, Unreachable
 
 

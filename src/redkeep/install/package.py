@@ -29,11 +29,11 @@ from redkeep.install.installation import (
 from redkeep.install.packagequery import installation_error, query_packages
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.endoflife import is_distro_package
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
-from redkeep.model.packageversions import version_matches
-from redkeep.model.process import Package
+from redkeep.model.engine.endoflife import is_distro_package
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
+from redkeep.model.updates.packageversions import version_matches
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import ROOT_BASE
 

@@ -25,7 +25,7 @@ from redkeep.install.installation import Notify, install_folder
 from redkeep.install.unpacking import is_whole, unpack
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import Version
+from redkeep.model.engine.versions import Version
 from redkeep.model.topology import HostFacts
 
 #: The first version with --no-update-dir-modtime (rclone's changelog), which hostscripts/backup/ uses.

@@ -14,9 +14,9 @@ from redkeep.errors import EngineError
 from redkeep.install import downloads
 from redkeep.install.urls import shown
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, EngineRequest, Flavor, Version
+from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Version
 from redkeep.model.finding import listed
-from redkeep.model.packageversions import version_matches
+from redkeep.model.updates.packageversions import version_matches
 from redkeep.model.values import Value
 
 _LISTS = {

@@ -39,7 +39,7 @@ from redkeep.install.toolchain import Toolchain, packages_to_install, prepare_to
 from redkeep.install.unpacking import unpack
 from redkeep.install.urls import shown
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, EngineRequest, Installed
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
 #: Long enough for a small and busy host, on which a build has a low priority.

@@ -9,7 +9,7 @@ from redkeep.hostscripts import invocation
 from redkeep.install.installation import Installation
 from redkeep.install.package import available_versions, install_packages, package_manager
 from redkeep.messages import joined, tr
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from redkeep.model.values import Value
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).

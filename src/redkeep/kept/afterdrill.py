@@ -13,9 +13,9 @@ from redkeep.kept.records import dismiss, observed_deployment
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_deployment
 from redkeep.keys.scanning import for_each_batch
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, ignore
-from redkeep.model.kept import KeptCopy
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 

@@ -11,8 +11,8 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.shell import as_user
 from redkeep.keys.datafiles.content import CHUNK
 from redkeep.messages import tr
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.events import Emit
-from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
 from redkeep.run.progress import ProgressMeter
 

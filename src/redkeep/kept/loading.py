@@ -23,9 +23,9 @@ from redkeep.keys.datafiles.rdb import remove_key_at
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, LoadFailed, LoadOptions, binary_at
 from redkeep.messages import joined, tr
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.events import Emit
-from redkeep.model.kept import KeptCopy
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.session import Session

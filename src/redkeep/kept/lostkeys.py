@@ -21,8 +21,8 @@ from redkeep.kept.readable import data_sets
 from redkeep.kept.writelog import WriteLog, read_log
 from redkeep.keys.comparing import Difference
 from redkeep.keys.primaries import Primaries
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.events import Emit
-from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode

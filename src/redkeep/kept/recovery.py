@@ -23,11 +23,11 @@ from redkeep.keys.primaries import Primaries, primaries_of_deployment
 from redkeep.keys.saving import save_snapshots
 from redkeep.messages import joined, tr, trn
 from redkeep.model.advice import Run, again
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import cause
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import DRILL_KEYS
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.kept import KeptCopy
-from redkeep.model.lossnotices import cause
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.door import begin_change

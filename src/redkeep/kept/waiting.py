@@ -6,9 +6,9 @@ import asyncio
 import re
 import shlex
 
-from redkeep.hosts.keptcopies import failed_look, record_now
+from redkeep.hosts.facts.keptcopies import failed_look, record_now
 from redkeep.hosts.shell import as_user
-from redkeep.model.kept import KeptCopy
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.keeping import awaiting_notice

@@ -15,7 +15,7 @@ from redkeep.keys.values import key_infos
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.run.progress import ProgressMeter
 

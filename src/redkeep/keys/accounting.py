@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from redkeep.errors import NodeUnreachable, WireError
-from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.keys.shards import Shard, Shards, shards_at, shards_of
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
@@ -18,9 +18,9 @@ from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
 from redkeep.model.finding import listed
-from redkeep.model.keytally import Tally
-from redkeep.model.memoryuse import KeysReport, ProcessMemory
-from redkeep.model.targets import Access, Target
+from redkeep.model.keys.tally import Tally
+from redkeep.model.memory.contents import KeysReport, ProcessMemory
+from redkeep.model.typed.targets import Access, Target
 from redkeep.observe.usage.keysample import Effort
 from redkeep.observe.usage.keyscan import databases_in
 from redkeep.observe.usage.memory import KeySource, measure_keys, process_memory

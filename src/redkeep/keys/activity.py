@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from redkeep.keys.primaries import Primaries
-from redkeep.model.commands import commands_in
+from redkeep.model.engine.commands import commands_in
 from redkeep.wire import replies
 from redkeep.wire.modulecommands import writes_among
 

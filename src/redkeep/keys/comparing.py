@@ -17,7 +17,7 @@ from redkeep.keys.smallvalues import equal_small_values
 from redkeep.keys.values import HashedValue, KeyInfo, ValueFeatures, key_infos, read_values
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
 

@@ -31,7 +31,7 @@ from redkeep.keys.writing import (
 )
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
 from redkeep.wire import replies

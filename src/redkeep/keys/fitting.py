@@ -27,10 +27,10 @@ from redkeep.keys.values import (
 )
 from redkeep.keys.writing import BAD_PAYLOAD, NO_RESTORE, payload_for, temporary_key
 from redkeep.messages import tr
-from redkeep.model.commands import command_categories
-from redkeep.model.engine import Capability
+from redkeep.model.engine.commands import command_categories
+from redkeep.model.engine.versions import Capability
 from redkeep.model.finding import either, listed
-from redkeep.model.makersmodules import modules_line, unmatched
+from redkeep.model.modules.makersdata import modules_line, unmatched
 from redkeep.wire import replies
 from redkeep.wire.moduledata import loaded_modules
 

@@ -17,7 +17,7 @@ from redkeep.keys.scanning import for_each_batch
 from redkeep.keys.tempserver import LoadOptions, TemporaryServer, run_temporary_server
 from redkeep.keys.values import key_infos
 from redkeep.model.events import ignore
-from redkeep.model.modules import BUILT_IN, LoadedModule
+from redkeep.model.modules.installed import BUILT_IN, LoadedModule
 from redkeep.wire import replies
 from redkeep.wire.moduledata import loaded_modules
 

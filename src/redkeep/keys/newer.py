@@ -8,7 +8,7 @@ from redkeep.errors import ReplyError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import KeyInfo
 from redkeep.messages import tr
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, Note
 
 #: The highest value type (rdb.h) that means the same in Redis and Valkey.

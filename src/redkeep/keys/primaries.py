@@ -13,11 +13,11 @@ from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine.versions import Capability, Engine
 from redkeep.model.events import Approve
 from redkeep.model.slots import SLOTS, key_slot, key_slots
-from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
+from redkeep.model.typed.targets import Access, Target, parse_target
 from redkeep.observe.visits import (
     NO_PERMISSION_HINT,
     NO_SOCKET_HINT,

@@ -14,7 +14,7 @@ from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import for_each_batch, map_databases
 from redkeep.keys.values import LARGE_VALUE_BYTES, KeyInfo, key_infos
 from redkeep.messages import tr
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.run.waiting import Pending, wait_for
 
 #: MEMORY USAGE is an estimate by another server, and leaves out the hash table and the connection's buffers.

@@ -10,7 +10,7 @@ from redkeep.errors import EngineError, RedkeepError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
-from redkeep.run.replicas import Info, wait_for_replica
+from redkeep.run.replication.replicas import Info, wait_for_replica
 from redkeep.run.snapshots import save_snapshot
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.wire import replies

@@ -9,7 +9,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import KeyInfo
 from redkeep.messages import tr
-from redkeep.model.typedkeys import pattern_bytes
+from redkeep.model.keys.typedpatterns import pattern_bytes
 
 #: Batch size, in keys and in bytes of memory.
 BATCH_KEYS, BATCH_BYTES = 500, 4 << 20

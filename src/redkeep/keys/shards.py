@@ -21,11 +21,11 @@ from redkeep.keys.primaries import (
 )
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import TOO_MANY_CLIENTS
+from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS
 from redkeep.model.finding import listed
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.targets import Target
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, ClusterNode, NodeView
+from redkeep.model.typed.targets import Target
 from redkeep.observe.usage.memory import NO_TOUCH
 from redkeep.observe.visits import Visitor
 from redkeep.planning.desired import DesiredNode

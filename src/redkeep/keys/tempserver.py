@@ -26,7 +26,7 @@ from redkeep.keys.datafiles.reader import DamagedRdb
 from redkeep.keys.memoryguard import available_memory, guarded
 from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.messages import tr
-from redkeep.model.engine import Capability, Engine, Flavor, Version, oldest_that_reads
+from redkeep.model.engine.versions import Capability, Engine, Flavor, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.run.waiting import Pending, wait_or_fail
 from redkeep.wire import replies
@@ -63,7 +63,7 @@ class Binary:
 
     path: Path
     engine: Engine
-    #: the lines of a node's modules.conf on this machine (``load_lines`` in model/modules.py)
+    #: the lines of a node's modules.conf on this machine (``load_lines`` in model/modules/installed.py)
     modules: tuple[str, ...] = ()
 
 

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from redkeep.errors import ReplyError
 from redkeep.keys.streams import stream_digest
-from redkeep.model.engine import Capability
-from redkeep.model.modules import BUILT_IN
+from redkeep.model.engine.versions import Capability
+from redkeep.model.modules.installed import BUILT_IN
 
 if TYPE_CHECKING:
     from redkeep.keys.primaries import Primary

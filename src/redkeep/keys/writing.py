@@ -19,7 +19,7 @@ from redkeep.keys.values import (
     pieces,
 )
 from redkeep.messages import tr
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from redkeep.model.slots import hash_tag, key_slot
 from redkeep.wire.client import Client
 

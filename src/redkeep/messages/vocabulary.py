@@ -99,7 +99,7 @@ tr("bus")
 tr("timeout")
 tr("untried")
 
-# Events of model/serverlog.py whose reason was not logged.
+# Events of model/logs/serverlog.py whose reason was not logged.
 tr("cannot save its data")
 tr("cannot write its append-only file")
 

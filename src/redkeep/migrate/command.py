@@ -1,4 +1,4 @@
-"""``redkeep migrate``: observe, ask ``planning/migration/next.py`` for the next step, run it, and observe again."""
+"""``redkeep migrate``: observe, ask ``planning/migrate/next.py`` for the next step, run it, and observe again."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.plan import Step
-from redkeep.model.targets import Access
-from redkeep.planning.migration.next import Do, Refuse, is_done, next_step
-from redkeep.planning.migration.states import state_of
-from redkeep.planning.migration.texts import advice, meaning, where_to_write
+from redkeep.model.typed.targets import Access
+from redkeep.planning.migrate.next import Do, Refuse, is_done, next_step
+from redkeep.planning.migrate.states import state_of
+from redkeep.planning.migrate.texts import advice, meaning, where_to_write
 
 #: The code of each step. Those of --abandon take an ``OldSide``, and all others ``Sides``.
 ACTIONS: dict[str, Callable[[Any], Awaitable[None]]] = {

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from redkeep.errors import HostError, RefusedError, UsageError, WireError
-from redkeep.hosts.containerlogins import container_logins
+from redkeep.hosts.containers.logins import container_logins
 from redkeep.keys.primaries import LoginError, Primaries, primaries_at_url
 from redkeep.messages import tr
 from redkeep.migrate.checks.sameserver import identity_of
@@ -17,14 +17,14 @@ from redkeep.migrate.control import name_connections
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import OldContainer, Sides
 from redkeep.model.advice import Run
-from redkeep.model.container import ContainerName
+from redkeep.model.containers.container import ContainerName
 from redkeep.model.events import Note
-from redkeep.model.pem import pem_text
-from redkeep.model.targets import Access, parse_target
-from redkeep.planning.migration.record import CERTIFICATES, Migration
-from redkeep.planning.migration.texts import OTHER_SERVER
-from redkeep.run.migration.relay import known_hosts, relay_state
-from redkeep.run.migration.storing import stored_access
+from redkeep.model.typed.pem import pem_text
+from redkeep.model.typed.targets import Access, parse_target
+from redkeep.planning.migrate.record import CERTIFICATES, Migration
+from redkeep.planning.migrate.texts import OTHER_SERVER
+from redkeep.run.migrate.relay import known_hosts, relay_state
+from redkeep.run.migrate.storing import stored_access
 from redkeep.smallfiles import read_small
 
 

@@ -12,7 +12,7 @@ from redkeep.keys.primaries import (
     Primaries,
     Primary,
 )
-from redkeep.planning.migration.facts import CLOSED_COUNT, IMPOSSIBLE_REPLICA_COUNT
+from redkeep.planning.migrate.facts import CLOSED_COUNT, IMPOSSIBLE_REPLICA_COUNT
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 from redkeep.wire.nodedetails import MIGRATE_CLIENT

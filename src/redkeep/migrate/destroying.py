@@ -23,10 +23,10 @@ from redkeep.migrate.steps.settings import restore_old
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.planning.derive import State
-from redkeep.planning.migration.facts import Facts
-from redkeep.planning.migration.states import old_server_may_follow, state_of
-from redkeep.planning.switchover import NOWHERE
-from redkeep.run.migration.storing import delete_cache, stored_migration
+from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.migrate.facts import Facts
+from redkeep.planning.migrate.states import old_server_may_follow, state_of
+from redkeep.run.migrate.storing import delete_cache, stored_migration
 from redkeep.run.session import Session
 
 

@@ -11,9 +11,9 @@ from redkeep.migrate.control import reopen_closed
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.planning.migration.facts import Facts, OldView, facts_without_hosts, new_server
-from redkeep.run.migration.observing import facts_in, view_of_old
-from redkeep.run.migration.storing import stored_migration
+from redkeep.planning.migrate.facts import Facts, OldView, facts_without_hosts, new_server
+from redkeep.run.migrate.observing import facts_in, view_of_old
+from redkeep.run.migrate.storing import stored_migration
 
 
 async def observe(sides: OldSide, *, stale: bool = True) -> Facts:

@@ -12,10 +12,10 @@ from typing import Any
 from redkeep.errors import ReplyError
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.rewriting import rewrite_hazard
+from redkeep.model.doctor.configrewrite import rewrite_hazard
+from redkeep.model.engine.versions import Capability, Engine
 from redkeep.planning.hostfiles.layout import deployment_of
-from redkeep.planning.migration.latewrites import write_commands
+from redkeep.planning.migrate.latewrites import write_commands
 from redkeep.wire import replies
 from redkeep.wire.client import Arg, Client
 

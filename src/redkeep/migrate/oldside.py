@@ -17,15 +17,15 @@ from redkeep.messages import tr
 from redkeep.migrate.control import kept_alive
 from redkeep.migrate.result import MigrationResult
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
-from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import Access, parse_target
 from redkeep.model.values import Value
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.migration.facts import Facts, Named
-from redkeep.planning.migration.next import Goal, Request
-from redkeep.planning.migration.record import Migration
-from redkeep.run.migration.observing import route_through
-from redkeep.run.migration.storing import store_migration, stored_access
+from redkeep.planning.migrate.facts import Facts, Named
+from redkeep.planning.migrate.next import Goal, Request
+from redkeep.planning.migrate.record import Migration
+from redkeep.run.migrate.observing import route_through
+from redkeep.run.migrate.storing import store_migration, stored_access
 from redkeep.run.session import Session
 from redkeep.wire.client import Opener
 

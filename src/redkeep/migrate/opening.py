@@ -19,15 +19,15 @@ from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from redkeep.planning.derive import State
 from redkeep.planning.identity import identities
-from redkeep.planning.migration.facts import new_server
-from redkeep.planning.migration.record import Migration
-from redkeep.planning.migration.texts import remedy
+from redkeep.planning.migrate.facts import new_server
+from redkeep.planning.migrate.record import Migration
+from redkeep.planning.migrate.texts import remedy
 from redkeep.run.door import begin_change
-from redkeep.run.migration.observing import no_hosts_error
-from redkeep.run.migration.storing import cached_migration, stored_migration
+from redkeep.run.migrate.observing import no_hosts_error
+from redkeep.run.migrate.storing import cached_migration, stored_migration
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import refuse_conflict

@@ -10,9 +10,9 @@ from redkeep.migrate.checks.latewrites import differing_keys
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.planning.migration.next import Reason
-from redkeep.planning.migration.states import is_reshaped, serves_applications, state_of
-from redkeep.planning.migration.texts import advice, remedy, why_refused
+from redkeep.planning.migrate.next import Reason
+from redkeep.planning.migrate.states import is_reshaped, serves_applications, state_of
+from redkeep.planning.migrate.texts import advice, remedy, why_refused
 from redkeep.run.preconditions import require_all_hosts
 
 

@@ -27,18 +27,18 @@ from redkeep.messages.recognition import recognized
 from redkeep.migrate.control import kept_alive, name_connections
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.steps.proxies import abandoned_proxies, require_reachable_proxies, update_proxies
-from redkeep.model.container import Container, ContainerName
+from redkeep.model.containers.container import Container, ContainerName
+from redkeep.model.endpoint import FRONT
 from redkeep.model.events import Note
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.plan import Step
-from redkeep.model.proxy import FRONT
 from redkeep.model.slots import SLOTS
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.managedconf import server_file
-from redkeep.planning.migration.record import MIGRATE
+from redkeep.planning.migrate.record import MIGRATE
 from redkeep.planning.provision import has_lost_its_files
 from redkeep.run.jobs.job import Job
 from redkeep.run.steps import ACTIONS, Context

@@ -1,1 +1,1 @@
-"""The values that all other packages share: the deployment file, engines, observations, plans and findings."""
+"""The values that all other packages share, by subject, with the pure code that parses them and words them."""

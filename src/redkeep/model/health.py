@@ -8,7 +8,7 @@ from typing import Any, Literal, get_args
 from redkeep.messages import joined, tr
 from redkeep.messages.text import Suggestion, advised
 from redkeep.model.advice import Run
-from redkeep.model.transfer import Transfer
+from redkeep.model.network.transfer import Transfer
 from redkeep.model.values import Value
 
 Answer = Literal["yes", "no", "unknown"]

@@ -1,6 +1,6 @@
 """The kinds that code decides by, so that no decision depends on the wording of a text.
 
-A kind is set where its text is made. The kinds of errors are in ``errors.py``, and those of events in ``serverlog.py``.
+A kind is set where its text is made. The kinds of errors are in ``errors.py``, and those of events in ``logs/serverlog.py``.
 """
 
 from __future__ import annotations

@@ -13,24 +13,24 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from redkeep.errors import ErrorKind
-from redkeep.model.containers import Containers
-from redkeep.model.copies import Copy, read_copy
-from redkeep.model.dataage import Heard
-from redkeep.model.datadisk import DataDir, DataPlace
-from redkeep.model.engine import Engine
-from redkeep.model.hostfirewall import HostFirewall
-from redkeep.model.hostseries import HostSeries
-from redkeep.model.kept import KeptCopy, oldest_first, with_missed_restores, with_valid_forks
-from redkeep.model.modules import LoadedModule
-from redkeep.model.neighbours import Neighbour
-from redkeep.model.nextstart import NextStart
-from redkeep.model.ownupdater import OwnReboot
-from redkeep.model.process import ProcessFacts
-from redkeep.model.programs import Programs
-from redkeep.model.proxy import ProxyReport
+from redkeep.model.containers.bridges import Containers
+from redkeep.model.copies.comparison import Copy, read_copy
+from redkeep.model.copies.dataage import Heard
+from redkeep.model.copies.kept import KeptCopy, oldest_first, with_missed_restores, with_valid_forks
+from redkeep.model.datafiles.datadisk import DataDir, DataPlace
+from redkeep.model.endpoint import ProxyReport
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.engine.versions import Engine
+from redkeep.model.firewall import HostFirewall
+from redkeep.model.memory.otherdeployments import Neighbour
+from redkeep.model.memory.otherprograms import Programs
+from redkeep.model.modules.installed import LoadedModule
+from redkeep.model.network.tunnel import Tunnels
+from redkeep.model.restarts.nextstart import NextStart
 from redkeep.model.slots import SlotRange
-from redkeep.model.tunnel import Tunnels
+from redkeep.model.updates.hostseries import HostSeries
 from redkeep.model.values import Value
+from redkeep.model.window.ownupdater import OwnReboot
 
 Role = Literal["primary", "replica", "sentinel"]
 
@@ -42,7 +42,7 @@ _MAX_DIGITS = 20
 #: Cluster bus port = the node's port + this offset.
 BUS_OFFSET = 10_000
 
-#: The file in a data folder that makes a new server the primary of a shard without a copy (``planning/refill.py``).
+#: The file in a data folder that makes a new server the primary of a shard without a copy (``planning/backup/refill.py``).
 REFILL_MARK = ".redkeep-refill"
 
 
@@ -302,7 +302,7 @@ class HostFacts(Value):
     permissions: Mapping[str, tuple[int, str]] = field(default_factory=dict)
     #: the node folders (``6379``) whose process still works in a data folder that was deleted or moved
     displaced_folders: frozenset[str] = frozenset()
-    #: the path of a Sentinel's folder -> the settings in its file (``sentinelfile.py``)
+    #: the path of a Sentinel's folder -> the settings in its file (``doctor/sentinelfile.py``)
     sentinel_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
     #: server folder (``6379``) -> where its data is; without ``data_dir``, only if a link leads there
     data_places: Mapping[str, DataPlace] = field(default_factory=dict)
@@ -334,7 +334,7 @@ class HostFacts(Value):
     neighbours: tuple[Neighbour, ...] = ()
     tunnels: Tunnels = field(default_factory=Tunnels)
     programs: Programs = field(default_factory=Programs)
-    #: the text of the record of ``planning/memoryreserve.py``
+    #: the text of the record of ``planning/memory/reserve.py``
     memory_reserve: str = ""
     containers: Containers = field(default_factory=Containers)
     #: server folder -> the offsets that its primary had
@@ -378,7 +378,7 @@ class Observed(Value):
 
     hosts: Mapping[str, HostFacts | Unreachable]
     nodes: Mapping[str, NodeView | Unreachable]
-    #: processes of nodes that were set up without Redkeep, and are not taken over yet (``planning/takeover.py``)
+    #: processes of nodes that were set up without Redkeep, and are not taken over yet (``planning/takeover/plan.py``)
     adopted: Mapping[str, ProcessFacts] = field(default_factory=dict)
     #: application host -> its proxy; empty for commands that do not connect to those hosts
     proxies: Mapping[str, ProxyView | Unreachable] = field(default_factory=dict)

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Literal
 
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.nodedetails import SlotOwner
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.nodedetails import SlotOwner
 from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.model.values import Value
 from redkeep.observe.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines

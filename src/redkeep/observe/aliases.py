@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.observe.advertised import advertised_addresses
 

@@ -1,4 +1,4 @@
-"""Reads what the servers' hosts show about their applications (``model/clientside.py``). Read-only."""
+"""Reads what the servers' hosts show about their applications (``model/doctor/clientside.py``). Read-only."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.runningcontainers import running_containers
+from redkeep.hosts.containers.running import running_containers
 from redkeep.hostscripts import invocation
-from redkeep.model.checkup import Checkup, number
-from redkeep.model.clientside import ClientSide, parse_client_side
+from redkeep.model.doctor.checkup import Checkup, number
+from redkeep.model.doctor.clientside import ClientSide, parse_client_side
 
 
 async def with_client_side(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from redkeep.hosts.base import Host
-from redkeep.hosts.containersettings import start_settings
-from redkeep.hosts.processes import ServerProcess, processes
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.container import Container, ContainerAddress, ContainerName
-from redkeep.model.process import ProcessFacts
+from redkeep.hosts.containers.settings import start_settings
+from redkeep.hosts.facts.processes import ServerProcess, processes
+from redkeep.model.containers.container import Container, ContainerAddress, ContainerName
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.engine.process import ProcessFacts
 
 
 async def with_container(host: Host, node: Node, container: Container) -> Node:

@@ -8,11 +8,11 @@ from dataclasses import field, replace
 
 from redkeep.errors import HostError, UsageError
 from redkeep.hosts.base import Host
-from redkeep.hosts.runningcontainers import running_containers
+from redkeep.hosts.containers.running import running_containers
 from redkeep.messages import joined, tr
-from redkeep.model.container import Container, ContainerName
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.targets import Target
+from redkeep.model.containers.container import Container, ContainerName
+from redkeep.model.network.privateranges import is_loopback
+from redkeep.model.typed.targets import Target
 from redkeep.model.values import Value
 from redkeep.observe.containerroutes import ContainerRoute
 from redkeep.observe.vantages import VantagePoints

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 
 from redkeep.errors import HostError, WireError
 from redkeep.hosts.base import Host, Streams
-from redkeep.hosts.containerlogins import container_logins
-from redkeep.hosts.runningcontainers import find_container
+from redkeep.hosts.containers.logins import container_logins
+from redkeep.hosts.containers.running import find_container
 from redkeep.messages import tr
-from redkeep.model.container import Container, ContainerAddress, ContainerName
+from redkeep.model.containers.container import Container, ContainerAddress, ContainerName
 from redkeep.model.finding import by_key
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.wire.client import Login

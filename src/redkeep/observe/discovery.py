@@ -14,17 +14,17 @@ from datetime import UTC, datetime
 from itertools import islice
 
 from redkeep.errors import WireError
-from redkeep.model.checkup import Checkup, Node, Vantage, Visit
-from redkeep.model.nodedetails import SentinelHello
-from redkeep.model.privateranges import is_loopback, is_public
+from redkeep.model.doctor.checkup import Checkup, Node, Vantage, Visit
+from redkeep.model.doctor.nodedetails import SentinelHello
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address, NodeView, SocketAddress
 from redkeep.observe.advertised import advertised_addresses, advertised_by
 from redkeep.observe.aliases import merge_aliases
 from redkeep.observe.guesses import Guesses
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import TIMEOUT, NodeReport, Visitor
-from redkeep.planning.placing.networks import LOOPBACK
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.networks import LOOPBACK
+from redkeep.planning.network.probes import HERE
 from redkeep.wire.contact import contact_bus
 from redkeep.wire.nodedetails import hello_sentinels
 

@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Mapping
 
 from redkeep.hosts.base import Host
-from redkeep.model.checkup import NameLookup
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import NameLookup
 from redkeep.model.finding import by_key
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.observe.vantages import resolve_on
 from redkeep.observe.visits import resolve_host
-from redkeep.planning.placing.addresses import AddressPlan
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.addresses import AddressPlan
+from redkeep.planning.network.probes import HERE
 
 #: Lets a resolver ask its second name server.
 _LIMIT_SECONDS = 8

@@ -10,9 +10,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from redkeep.model.checkup import Node, Visit
-from redkeep.model.nodedetails import Details
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.doctor.checkup import Node, Visit
+from redkeep.model.doctor.nodedetails import Details
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.advertised import AdvertisedAddress
 from redkeep.observe.visits import NodeReport

@@ -15,18 +15,18 @@ from pathlib import PurePosixPath
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.containers import by_place, log_with_settings, stopped_containers
-from redkeep.hosts.containersettings import container_log
-from redkeep.hosts.facts import FactsQuery, gather_facts, listeners
+from redkeep.hosts.containers.running import running_containers
+from redkeep.hosts.containers.settings import container_log
+from redkeep.hosts.containers.stopped import by_place, log_with_settings, stopped_containers
+from redkeep.hosts.facts.host import FactsQuery, gather_facts, listeners
+from redkeep.hosts.facts.processes import ServerProcess, processes
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.processes import ServerProcess, processes
-from redkeep.hosts.runningcontainers import running_containers
-from redkeep.hosts.serverlogs import loaded_units, running_logs, stopped_units
-from redkeep.model.checkup import Checkup, HostView, Node, number
-from redkeep.model.container import Container, ContainerAddress, behind
+from redkeep.hosts.logs.serverlogs import loaded_units, running_logs, stopped_units
+from redkeep.model.containers.container import Container, ContainerAddress, behind
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.nodedetails import ServerLog
-from redkeep.model.process import ProcessFacts
+from redkeep.model.doctor.checkup import Checkup, HostView, Node, number
+from redkeep.model.doctor.nodedetails import ServerLog
+from redkeep.model.engine.process import ProcessFacts
 from redkeep.model.topology import Address, HostFacts, Listener, NodeView, Unreachable
 from redkeep.observe.containerfacts import with_container
 

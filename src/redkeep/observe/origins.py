@@ -12,8 +12,8 @@ from ipaddress import ip_address
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.model.checkup import Origin
-from redkeep.model.privateranges import is_private, is_public
+from redkeep.model.doctor.checkup import Origin
+from redkeep.model.network.privateranges import is_private, is_public
 from redkeep.observe.visits import TIMEOUT
 
 

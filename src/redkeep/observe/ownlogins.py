@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.listening import Listening
-from redkeep.hosts.runningcontainers import running_containers
-from redkeep.hosts.serverlogins import server_logins
-from redkeep.hosts.serverlogs import loaded_units
-from redkeep.model.container import behind
+from redkeep.hosts.containers.running import running_containers
+from redkeep.hosts.facts.listening import Listening
+from redkeep.hosts.facts.serverlogins import server_logins
+from redkeep.hosts.logs.serverlogs import loaded_units
+from redkeep.model.containers.container import behind
 from redkeep.model.topology import Address
 from redkeep.observe.containerroutes import logins_of
 from redkeep.observe.hostfacts import place_of, units_by_port

@@ -14,7 +14,7 @@ import ipaddress
 from collections.abc import Iterable
 
 from redkeep.messages import tr
-from redkeep.model.privateranges import is_private, is_public
+from redkeep.model.network.privateranges import is_private, is_public
 from redkeep.model.values import Value
 
 #: IP version -> prefix length of what counts as the same subnet.

@@ -1,4 +1,4 @@
-"""Adds what the hosts have logged about each node to a ``Checkup``. ``model/timeline.py`` interprets it."""
+"""Adds what the hosts have logged about each node to a ``Checkup``. ``model/logs/timeline.py`` interprets it."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from pathlib import PurePosixPath
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.pastevents import HostEvents, LogSource, events_of_deployment, events_of_servers
-from redkeep.model.checkup import Checkup, Node
+from redkeep.hosts.logs.pastevents import HostEvents, LogSource, events_of_deployment, events_of_servers
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key
-from redkeep.model.serverlog import LogEvent
-from redkeep.model.timeline import CHECKED_PERIOD, started_at
+from redkeep.model.logs.serverlog import LogEvent
+from redkeep.model.logs.timeline import CHECKED_PERIOD, started_at
 from redkeep.planning.hostfiles.layout import Layout
 
 #: All time zones differ by multiples of this.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.model.checkup import Node, number
+from redkeep.model.doctor.checkup import Node, number
 from redkeep.model.topology import NodeView
 
 #: The maximum number of bytes that a replica may be behind its primary without counting as lagging.

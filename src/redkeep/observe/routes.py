@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from redkeep.errors import NodeUnreachable
-from redkeep.model.checkup import Node, Visit
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.doctor.checkup import Node, Visit
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.observe.visits import PATIENCE, Answer, Visitor
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.probes import HERE
 from redkeep.wire.client import Client, Opener
 
 

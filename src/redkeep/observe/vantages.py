@@ -20,15 +20,15 @@ from pathlib import Path
 
 from redkeep.errors import HostError, RedkeepError, UsageError
 from redkeep.hosts.base import Host
-from redkeep.hosts.hostkeys import Accept, HostKeys
-from redkeep.hosts.sessions import open_hosts
+from redkeep.hosts.ssh.hostkeys import Accept, HostKeys
+from redkeep.hosts.ssh.sessions import open_hosts
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT
-from redkeep.model.checkup import SkippedHost
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import SkippedHost
 from redkeep.model.values import Value
 from redkeep.observe.visits import TIMEOUT, Resolve, Visitor, resolve_host
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.probes import HERE
 from redkeep.wire.client import Opener
 
 #: ``[user@]host[:port]``, or an alias.

@@ -19,17 +19,17 @@ from redkeep.errors import HostError, UsageError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import tr
-from redkeep.model.checkup import UNKNOWN_NAME, Visit
-from redkeep.model.nodedetails import Details
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.targets import Access, Target
+from redkeep.model.doctor.checkup import UNKNOWN_NAME, Visit
+from redkeep.model.doctor.nodedetails import Details
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, NodeView, SocketAddress, Unreachable
+from redkeep.model.typed.targets import Access, Target
 from redkeep.model.values import Value
 from redkeep.observe.containerroutes import ContainerRoute, Neighbours
 from redkeep.observe.passwordpolicy import PasswordPolicy, Peer
 from redkeep.observe.passwordstrength import weakness
 from redkeep.observe.replicationrate import needs_second_sample
-from redkeep.planning.placing.networks import LOOPBACK
+from redkeep.planning.network.networks import LOOPBACK
 from redkeep.wire.client import Client, Login, Opener, direct
 from redkeep.wire.contact import ContactResult, Trust, contact, log_in
 from redkeep.wire.nodedetails import (

@@ -16,18 +16,18 @@ from typing import Literal
 
 from redkeep.errors import HostError, UsageError, WireError
 from redkeep.hosts.base import Host
-from redkeep.hosts.containers import stopped_containers
-from redkeep.hosts.listening import Listening, listening
-from redkeep.hosts.serverlogs import stopped_units
+from redkeep.hosts.containers.stopped import stopped_containers
+from redkeep.hosts.facts.listening import Listening, listening
+from redkeep.hosts.logs.serverlogs import stopped_units
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Detour, Node, SkippedHost, Vantage, Visit
-from redkeep.model.container import Container, ContainerAddress, ContainerName, behind
+from redkeep.model.containers.container import Container, ContainerAddress, ContainerName, behind
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import Checkup, Detour, Node, SkippedHost, Vantage, Visit
 from redkeep.model.finding import listed
-from redkeep.model.privateranges import is_loopback, is_public
-from redkeep.model.targets import Access, Target
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address, SocketAddress
+from redkeep.model.typed.targets import Access, Target
 from redkeep.model.values import Value
 from redkeep.observe.containerhosts import ContainerHosts, as_target
 from redkeep.observe.containerroutes import ContainerRoute, Neighbours, logins_of
@@ -38,8 +38,8 @@ from redkeep.observe.routes import Visitors
 from redkeep.observe.sshhosts import all_addresses
 from redkeep.observe.vantages import VantagePoints, visitor_on
 from redkeep.observe.visits import TIMEOUT, Visitor, resolve_host, visitor_for
-from redkeep.planning.placing.networks import LOOPBACK
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.networks import LOOPBACK
+from redkeep.planning.network.probes import HERE
 from redkeep.wire.client import Login, Opener
 
 #: ``denied``: protected mode. ``public``: open, but SSH is the better way, as for a password over the internet.

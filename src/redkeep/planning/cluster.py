@@ -26,7 +26,7 @@ def cluster_steps(
 ) -> Iterator[Step]:
     """Yields the steps that join running nodes into a Cluster. Yields nothing if the Cluster is complete.
 
-    ``refilled`` are the new primaries of shards that have lost all copies (``refill.py``).
+    ``refilled`` are the new primaries of shards that have lost all copies (``backup/refill.py``).
     """
     views, down = cluster_views(desired, observed), _down_members(desired, observed)
     if all(n.name in views or is_removed(n, observed) for n in desired.leaving):

@@ -7,22 +7,23 @@ from dataclasses import field, replace
 from functools import cached_property
 
 from redkeep.hostscripts import script
-from redkeep.model.containers import NO_CONTAINERS
+from redkeep.model.containers.bridges import NO_CONTAINERS
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, EngineRequest, Installed
-from redkeep.model.files import RemoteFile
-from redkeep.model.modules import modules_conf
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.serverdefaults import EngineDefaults
-from redkeep.model.tlsstage import (
+from redkeep.model.engine.serverdefaults import EngineDefaults
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.modules.installed import modules_conf
+from redkeep.model.network.privateranges import is_loopback
+from redkeep.model.network.tlsstage import (
     TLS_OFFSET,
     TWO_PORTS,
     TlsStage,
 )
 from redkeep.model.topology import Address, HostFacts
 from redkeep.model.values import Value
-from redkeep.planning.datadisk import data_folders
+from redkeep.planning.datafiles.datadisk import data_folders
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
+from redkeep.planning.firewall.rules import host_openings, iptables_rules, nftables_rules
 from redkeep.planning.growth.forms import is_frozen, starts_plain
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
@@ -36,15 +37,14 @@ from redkeep.planning.hostfiles.series import series_files
 from redkeep.planning.hostfiles.unixsocket import with_socket, with_socket_settings
 from redkeep.planning.hostfiles.window import window_files
 from redkeep.planning.identity import Identity
-from redkeep.planning.memorylimit import memory_limit
-from redkeep.planning.memoryreserve import reserve_record
-from redkeep.planning.oldservers.sharedlogin import with_all_rights
-from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
-from redkeep.planning.placing.firewall import host_openings, iptables_rules, nftables_rules
-from redkeep.planning.placing.membership import Membership
-from redkeep.planning.placing.networks import HostAddresses
-from redkeep.planning.placing.placement import PlacedNode, Placement
-from redkeep.planning.tunnels import tunnel_units
+from redkeep.planning.memory.maxmemory import memory_limit
+from redkeep.planning.memory.reserve import reserve_record
+from redkeep.planning.network.addresses import AddressPlan, removed_host_addresses
+from redkeep.planning.network.networks import HostAddresses
+from redkeep.planning.network.tunnels import tunnel_units
+from redkeep.planning.placement.assignment import PlacedNode, Placement
+from redkeep.planning.placement.membership import Membership
+from redkeep.planning.takeover.sharedlogin import with_all_rights
 
 #: After an update of a library, needrestart would restart the servers of all hosts at about the same time.
 _NEEDRESTART = b"""\
@@ -105,7 +105,7 @@ class ComposeInputs(Value):
     hand_built_hosts: frozenset[str] = frozenset()
     #: hosts where Redkeep's firewall uses iptables
     iptables_hosts: frozenset[str] = frozenset()
-    #: whether nodes log in to each other with the applications' password; see ``oldservers/sharedlogin.py``
+    #: whether nodes log in to each other with the applications' password; see ``takeover/sharedlogin.py``
     shared_login: bool = False
     #: the result of ``common_logins``
     common_logins: frozenset[str] = frozenset()

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.containers import INTERFACE_NAME, BlockedNetwork, Bridge, Containers, covers
+from redkeep.model.containers.bridges import INTERFACE_NAME, BlockedNetwork, Bridge, Containers, covers
 from redkeep.model.finding import Command, listed
-from redkeep.model.hostfirewall import HostFirewall, Opening, contains
+from redkeep.model.firewall import HostFirewall, Opening, contains
 from redkeep.model.topology import HostFacts, Observed
 from redkeep.planning.desired import Desired
-from redkeep.planning.endpoint import reachable_proxies
-from redkeep.planning.hostfirewall import changes_in, first_rule, zone_of_bridge
+from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.firewall.hostfirewall import changes_in, first_rule, zone_of_bridge
 
 
 def blocked_networks(desired: Desired, observed: Observed) -> Iterator[BlockedNetwork]:

@@ -12,30 +12,30 @@ from dataclasses import field, replace
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Installed
-from redkeep.model.packageversions import is_newer
-from redkeep.model.partner import Partner
+from redkeep.model.engine.versions import Engine, Installed
+from redkeep.model.migrate.otherdeployment import Partner
 from redkeep.model.topology import HostFacts, Observed, Unreachable
+from redkeep.model.updates.packageversions import is_newer
 from redkeep.model.values import Value
+from redkeep.planning.accounts.shardlogins import common_logins
 from redkeep.planning.compose import ComposeInputs, compose
 from redkeep.planning.desired import Desired
-from redkeep.planning.endpoint import allowing_proxies, old_server_of, with_proxies
+from redkeep.planning.endpoint.proxies import allowing_proxies, old_server_of, with_proxies
+from redkeep.planning.engine.upgrade import retained_engines
 from redkeep.planning.hostfiles.acl import users_to_keep
 from redkeep.planning.hostfiles.iptables import uses_iptables
 from redkeep.planning.identity import Identity, gains_sentinels, identities
-from redkeep.planning.memorylimit import limit_until_spread, running_limit
-from redkeep.planning.memoryreserve import with_reserves
+from redkeep.planning.memory.maxmemory import limit_until_spread, running_limit
+from redkeep.planning.memory.reserve import with_reserves
 from redkeep.planning.modules.wanted import wanted_modules
+from redkeep.planning.network.addresses import AddressPlan, TlsDecision
 from redkeep.planning.observation import Credentials, Observation
-from redkeep.planning.oldservers.sharedlogin import needs_shared_login
 from redkeep.planning.outline import Outline, outline
-from redkeep.planning.placing.addresses import AddressPlan, TlsDecision
-from redkeep.planning.placing.placement import Placement, host_of
-from redkeep.planning.replication import current_primary
+from redkeep.planning.placement.assignment import Placement, host_of
+from redkeep.planning.replication.replicas import current_primary
 from redkeep.planning.request import Request
-from redkeep.planning.series import wanted_series
-from redkeep.planning.shardlogins import common_logins
-from redkeep.planning.upgrade import retained_engines
+from redkeep.planning.takeover.sharedlogin import needs_shared_login
+from redkeep.planning.updates.series import wanted_series
 
 
 class State(Value):

@@ -9,16 +9,16 @@ from typing import Any
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, EngineRequest
-from redkeep.model.files import RemoteFile
-from redkeep.model.hostfirewall import Opening
-from redkeep.model.modules import Module
-from redkeep.model.plan import Step
-from redkeep.model.serverdefaults import EngineDefaults
-from redkeep.model.tlsstage import (
+from redkeep.model.engine.serverdefaults import EngineDefaults
+from redkeep.model.engine.versions import Engine, EngineRequest
+from redkeep.model.firewall import Opening
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.modules.installed import Module
+from redkeep.model.network.tlsstage import (
     FROZEN_QUORUM,
     TlsStage,
 )
+from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, NodeView, Observed, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths, ProxyLayout
@@ -96,7 +96,7 @@ class DesiredProxy(Value):
     #: with ``endpoint.containers``: the paths of its filter, and what the owner's firewall must let in
     filter: Layout | None = None
     openings: tuple[Opening, ...] = ()
-    #: with ``bridges``: its port at ``PROXY_ADDRESS`` (model/containers.py)
+    #: with ``bridges``: its port at ``PROXY_ADDRESS`` (model/containers/bridges.py)
     bridges_port: int = 0
 
 

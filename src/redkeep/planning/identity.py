@@ -18,22 +18,22 @@ from redkeep.errors import DamagedRecord, RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.formats import VERSION, Document, Format
-from redkeep.model.modules import Module
-from redkeep.model.privateranges import is_private
-from redkeep.model.proxy import ProxyRecord
-from redkeep.model.tlsstage import (
+from redkeep.model.endpoint import ProxyRecord
+from redkeep.model.modules.installed import Module
+from redkeep.model.network.privateranges import is_private
+from redkeep.model.network.tlsstage import (
     PORT_OFFSETS,
     TLS_STAGES,
     TlsStage,
 )
+from redkeep.model.state.formats import VERSION, Document, Format
 from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
-from redkeep.planning.enginerecord import EngineRecord
-from redkeep.planning.placing.addresses import AddressPlan, NetworkDecisions, removed_host_addresses
-from redkeep.planning.placing.membership import HostEntry, Membership, StoredMembership
-from redkeep.planning.placing.placement import NodeRoles, host_of, port_of
+from redkeep.planning.engine.record import EngineRecord
+from redkeep.planning.network.addresses import AddressPlan, NetworkDecisions, removed_host_addresses
+from redkeep.planning.placement.assignment import NodeRoles, host_of, port_of
+from redkeep.planning.placement.membership import HostEntry, Membership, StoredMembership
 
 
 def _from_format_0(record: Document) -> Document:

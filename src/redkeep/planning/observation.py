@@ -6,17 +6,17 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Any
 
-from redkeep.model.engine import Engine, EngineRequest, Installed
-from redkeep.model.modules import ModuleTrial
-from redkeep.model.process import ProcessFacts
-from redkeep.model.serverdefaults import EngineDefaults
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.engine.serverdefaults import EngineDefaults
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed
+from redkeep.model.modules.installed import ModuleTrial
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.compose import HostCertificate
+from redkeep.planning.endpoint.proxyfacts import ProxyFacts
 from redkeep.planning.hostfiles.acl import Secrets
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.placing.membership import StoredMembership
-from redkeep.planning.proxyfacts import ProxyFacts
+from redkeep.planning.placement.membership import StoredMembership
 
 
 class Observation(Value):

@@ -10,11 +10,11 @@ from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine
-from redkeep.model.tlsstage import ENCRYPTED
+from redkeep.model.engine.versions import Engine
+from redkeep.model.network.tlsstage import ENCRYPTED
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.enginerecord import EngineRecord
+from redkeep.planning.engine.record import EngineRecord
 from redkeep.planning.growth.forms import stage_in_files
 from redkeep.planning.identity import (
     identities,
@@ -25,19 +25,19 @@ from redkeep.planning.identity import (
     stored_membership,
     without_old_servers,
 )
-from redkeep.planning.observation import Observation
-from redkeep.planning.oldservers.members import old_nodes
-from redkeep.planning.placing.addresses import (
+from redkeep.planning.network.addresses import (
     AddressPlan,
     NetworkDecisions,
     TlsDecision,
     decide_tls,
     plan_addresses,
 )
-from redkeep.planning.placing.membership import Membership, observed_roles, plan_membership
-from redkeep.planning.placing.networks import with_network_zones
+from redkeep.planning.network.networks import with_network_zones
+from redkeep.planning.observation import Observation
+from redkeep.planning.placement.membership import Membership, observed_roles, plan_membership
 from redkeep.planning.provision import has_no_files
 from redkeep.planning.request import Request
+from redkeep.planning.takeover.members import old_nodes
 
 Hosts = Mapping[str, HostFacts | Unreachable]
 

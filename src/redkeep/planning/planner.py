@@ -6,26 +6,26 @@ from dataclasses import replace
 
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Observed, Unreachable
-from redkeep.planning.clientlimit import close_connection_steps
+from redkeep.planning.backup.refill import refill_steps, refills
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
-from redkeep.planning.endpoint import proxy_steps
+from redkeep.planning.edits.reconfigure import reconfigure_steps
+from redkeep.planning.endpoint.proxies import proxy_steps
+from redkeep.planning.failover.successor import successor_steps
+from redkeep.planning.firewall.hostfirewall import firewall_steps
 from redkeep.planning.growth.tls import tls_steps, urgent_steps
 from redkeep.planning.growth.tocluster import conversion_steps, is_converting
-from redkeep.planning.hostfirewall import firewall_steps
-from redkeep.planning.nextstart import next_start_steps
-from redkeep.planning.oldservers.sharedlogin import own_login_steps
+from redkeep.planning.health.clientlimit import close_connection_steps
+from redkeep.planning.network.readdress import readdress_steps
+from redkeep.planning.placement.removal import removal_steps
 from redkeep.planning.provision import has_other_credentials, is_displaced, provision_steps
-from redkeep.planning.readdress import readdress_steps
-from redkeep.planning.reboots import reboot_steps
-from redkeep.planning.reconfigure import reconfigure_steps
-from redkeep.planning.refill import refill_steps, refills
-from redkeep.planning.removal import removal_steps
-from redkeep.planning.replication import monitoring_steps, replication_steps, sentinel_address_steps
-from redkeep.planning.reshard import settle_steps
-from redkeep.planning.scaling import scaling_steps
-from redkeep.planning.successor import successor_steps
-from redkeep.planning.takeover import takeover_steps
+from redkeep.planning.replication.replicas import monitoring_steps, replication_steps, sentinel_address_steps
+from redkeep.planning.restarts.nextstart import next_start_steps
+from redkeep.planning.restarts.reboots import reboot_steps
+from redkeep.planning.slots.reshard import settle_steps
+from redkeep.planning.slots.scaling import scaling_steps
+from redkeep.planning.takeover.plan import takeover_steps
+from redkeep.planning.takeover.sharedlogin import own_login_steps
 
 _CLUSTER_CHANGES = ("slots", "meet", "replicate", "settle", "move", "in-turn")
 

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.files import RemoteFile
 from redkeep.model.health import Advice
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts, Observed, Unreachable
-from redkeep.planning.datadisk import missing_disk
+from redkeep.planning.datafiles.datadisk import missing_disk
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.engine.upgrade import awaits_engine
 from redkeep.planning.hostfiles.layout import Layout, NodePaths, RepositoryPaths
 from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
 from redkeep.planning.hostfiles.unixsocket import real_path, requested_path
-from redkeep.planning.upgrade import awaits_engine
 
 #: File name -> its description in plans. All other files are shown as "system files".
 _FILE_DESCRIPTIONS = {
@@ -78,7 +78,7 @@ def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             args = {"optional": True} if len(reasons) == 1 and _is_only_hold(host, facts, final_files) else {}
             yield Step("host", "prepare-host", host.name, why="; ".join(reasons), args=args)
         for node in desired.on(host.name):
-            if node.name not in observed.adopted:  # otherwise see planning/takeover.py
+            if node.name not in observed.adopted:  # otherwise see planning/takeover/plan.py
                 yield from _node_steps(desired, observed, node)
 
 

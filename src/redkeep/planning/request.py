@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from redkeep.model.values import Value
-from redkeep.planning.engineoption import Option
-from redkeep.planning.enginerecord import EngineRecord
+from redkeep.planning.engine.option import Option
+from redkeep.planning.engine.record import EngineRecord
 
 
 class Request(Value):
@@ -23,7 +23,7 @@ class Request(Value):
     to_restart: Mapping[str, str] = field(default_factory=dict)
     #: removed hosts whose old servers this command has stopped, and that the hosts are to forget
     cleaned: frozenset[str] = frozenset()
-    #: whether the servers were set up by hand, and are to be taken over (``takeover.py``)
+    #: whether the servers were set up by hand, and are to be taken over (``takeover/plan.py``)
     takes_over: bool = False
     #: the engine that ``plan`` or ``apply`` has settled on, and what the hosts are to record about it
     engine: Option | None = None
@@ -37,5 +37,5 @@ class Request(Value):
     admits_partner: bool = True
     #: for judging health: the limit that ``maxmemory: auto`` stands for (``health/keptlimit.py``); 0 to compute it
     maxmemory: int = 0
-    #: host -> the new reserve for its other programs, which the operator has accepted (``memoryreserve.py``)
+    #: host -> the new reserve for its other programs, which the operator has accepted (``memory/reserve.py``)
     reserves: Mapping[str, int] = field(default_factory=dict)

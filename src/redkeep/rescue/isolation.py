@@ -22,7 +22,7 @@ from typing import Any
 
 from redkeep import errors
 from redkeep.errors import RedkeepError, UnreadableData
-from redkeep.hosts.hostkeys import refuse
+from redkeep.hosts.ssh.hostkeys import refuse
 from redkeep.keys.memorylimit import limit_memory
 from redkeep.libraries import explain_import_error
 from redkeep.messages import tr, tr_in
@@ -56,7 +56,7 @@ async def run_isolated(
     arguments = {name: value for name, value in arguments.items() if name != "mount"}
     if not parse_remote(source) and not mount:
         return await _run_child(function_path, arguments, emit)
-    from redkeep.hosts.sessions import host_key_prompt  # not needed in the child process
+    from redkeep.hosts.ssh.sessions import host_key_prompt  # not needed in the child process
 
     async with connect_helper(source, host_key_prompt(approve) if approve else refuse) as connection:
         return await _run_child(function_path, arguments, emit, connection.fileno())

@@ -16,7 +16,7 @@ from typing import Any
 
 from redkeep.messages import tr, tr_in
 from redkeep.messages.recognition import recognized
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.rescue.disk.source import OldDisk, fstab_entries
 from redkeep.rescue.disk.tree import Tree, is_directory, list_names, read_text, text_of, to_bytes, walk
 from redkeep.rescue.inspection.databases import mysql_config_files

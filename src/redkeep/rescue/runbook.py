@@ -21,7 +21,7 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.messages.language import ENGLISH
 from redkeep.messages.translation import translated
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.rescue.disk.layout import DiskLayout
 from redkeep.templating import templates

@@ -13,7 +13,7 @@ from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.run.fleet import Fleet
-from redkeep.run.slotmoves.movestate import MoveState
+from redkeep.run.slots.movestate import MoveState
 from redkeep.wire import replies
 
 

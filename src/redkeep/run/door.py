@@ -13,20 +13,20 @@ from typing import Any, Literal
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run, about
-from redkeep.model.partner import Partner
+from redkeep.model.migrate.otherdeployment import Partner
 from redkeep.model.values import Value
-from redkeep.planning import restore
+from redkeep.planning.backup import restore
 from redkeep.planning.derive import State
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.growth.tls import is_changing_tls
 from redkeep.planning.growth.tocluster import is_converting
 from redkeep.planning.identity import check_owner
-from redkeep.planning.migration.facts import Facts, OldView
-from redkeep.planning.migration.states import is_reshaped, serves_applications, state_of
-from redkeep.planning.migration.texts import advice
+from redkeep.planning.migrate.facts import Facts, OldView
+from redkeep.planning.migrate.states import is_reshaped, serves_applications, state_of
+from redkeep.planning.migrate.texts import advice
 from redkeep.planning.provision import is_displaced
-from redkeep.run.migration.observing import facts_in, migration_facts
-from redkeep.run.migration.storing import stored_migration
+from redkeep.run.migrate.observing import facts_in, migration_facts
+from redkeep.run.migrate.storing import stored_migration
 from redkeep.run.observing import current_state
 from redkeep.run.preconditions import (
     check_hosts,
@@ -83,7 +83,7 @@ GUARDS = {
     "kept dismiss": Guards("any"),
     "drill": Guards("all", _KEYS),
     "migrate": Guards("all", ("restore", "reshard")),
-    # ``planning/migration/next.py`` says which hosts each request needs.
+    # ``planning/migrate/next.py`` says which hosts each request needs.
     "migrate (begun)": Guards("any"),
     "release": Guards("all", (*_KEYS, "migration end", "reshard"), "file"),
     # An interrupted release has deleted records already.

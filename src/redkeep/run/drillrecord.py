@@ -15,7 +15,7 @@ from typing import Any
 from redkeep.errors import DamagedRecord
 from redkeep.messages import tr
 from redkeep.model.drill import SLICE_MS, Drill
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 
 _FOLDER = "drills"
 _FILE_NAME = re.compile(r"\d{8}-\d{6}-.+\.json")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from redkeep.hosts.facts import FactsQuery
-from redkeep.hosts.firewalls import OwnRules
+from redkeep.hosts.facts.firewalls import OwnRules
+from redkeep.hosts.facts.host import FactsQuery
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.tlsstage import TLS_OFFSET
+from redkeep.model.network.tlsstage import TLS_OFFSET
 from redkeep.planning.hostfiles.iptables import chain_name
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import nftables_table_name
 from redkeep.planning.hostfiles.unixsocket import real_path, requested_path
-from redkeep.planning.placing.membership import Membership
+from redkeep.planning.placement.membership import Membership
 from redkeep.run.fleet import Fleet
 
 

@@ -13,22 +13,22 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import HostError, HostUnreachable, RedkeepError, WireError
-from redkeep.hosts import facts
 from redkeep.hosts.base import Host
+from redkeep.hosts.facts import host as facts
+from redkeep.hosts.facts.tcpconnections import connections
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import HostPending, Sessions
-from redkeep.hosts.tcpconnections import connections
+from redkeep.hosts.ssh.sessions import HostPending, Sessions
 from redkeep.messages import tr
-from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS
 from redkeep.model.finding import listed
-from redkeep.model.nextstart import NOT_SETTINGS, NextStart
+from redkeep.model.restarts.nextstart import NOT_SETTINGS, NextStart
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
-from redkeep.planning.clientlimit import client_counts
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.health.clientlimit import client_counts
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout, service_user
-from redkeep.planning.nextstart import defers_unknown_settings
-from redkeep.planning.placing.placement import PlacedNode
+from redkeep.planning.placement.assignment import PlacedNode
+from redkeep.planning.restarts.nextstart import defers_unknown_settings
 from redkeep.wire.client import Client, Login, Opener
 from redkeep.wire.nodeview import observe, unreachable
 from redkeep.wire.replies import flat_map, module_list
@@ -80,7 +80,7 @@ class Fleet:
     host_tls: dict[str, ssl.SSLContext] = field(default_factory=dict)
     #: for the Sentinels that still use TLS on the way back from ``tls: both``
     twin_tls: ssl.SSLContext | None = None
-    #: the application hosts of ``endpoint`` (``proxies.py``)
+    #: the application hosts of ``endpoint`` (``endpoint.py``)
     proxies: Sessions = field(default_factory=Sessions)
     #: host -> what its last facts say about the next start of its nodes
     _next_starts: dict[str, NextStart] = field(default_factory=dict)

@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from redkeep.errors import EngineError
-from redkeep.hosts.keptcopies import read_kept
+from redkeep.hosts.facts.keptcopies import read_kept
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.kept import KeptCopy
-from redkeep.model.lossnotices import cause, missing_writes
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import cause, missing_writes
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.switchover import NOWHERE
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.run.context import Context
 from redkeep.run.snapshots import save_snapshot
 

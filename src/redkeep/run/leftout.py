@@ -8,9 +8,9 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
 from redkeep.planning.derive import State
+from redkeep.planning.failover.switchover import is_writable
 from redkeep.planning.identity import stored_membership
 from redkeep.planning.planner import plan
-from redkeep.planning.switchover import is_writable
 from redkeep.run.door import NO_RESTART, NO_ROTATION
 from redkeep.run.observing import derived
 from redkeep.run.preconditions import require_all_hosts, require_majority

@@ -22,7 +22,7 @@ from redkeep.model.slots import hash_tag
 from redkeep.model.topology import NodeView
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.run.session import Session
 from redkeep.run.waiting import wait_for
 from redkeep.wire.client import Client

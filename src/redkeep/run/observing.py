@@ -7,24 +7,24 @@ import os
 from dataclasses import replace
 
 from redkeep.errors import SpecError
-from redkeep.hosts.sessions import connect_removed
+from redkeep.hosts.ssh.sessions import connect_removed
 from redkeep.install import installers
-from redkeep.model.engine import EngineRequest
-from redkeep.model.oldlogin import USER_VARIABLE, old_user
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.migrate.oldlogin import USER_VARIABLE, old_user
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
 from redkeep.planning.compose import compose
 from redkeep.planning.derive import State, compose_inputs, derive, observed_of
 from redkeep.planning.desired import Desired
-from redkeep.planning.enginerecord import completed
+from redkeep.planning.engine.record import completed
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.identity import identities, stored_membership, stored_proxies
 from redkeep.planning.observation import Observation
-from redkeep.planning.oldservers.members import local_address
 from redkeep.planning.outline import Hosts, Outline, current_hosts, engine_record_of, membership_of, outline
-from redkeep.planning.placing.membership import Membership, plan_membership
+from redkeep.planning.placement.membership import Membership, plan_membership
 from redkeep.planning.provision import is_started
 from redkeep.planning.request import Request
-from redkeep.run import oldnodes
+from redkeep.planning.takeover.members import local_address
+from redkeep.run import takeover
 from redkeep.run.factsquery import facts_query
 from redkeep.run.missinghosts import require_reachable
 from redkeep.run.removedhosts import contact_removed
@@ -74,7 +74,7 @@ async def observe(
     """
     spec, fleet = session.spec, session.fleet
     if request.takes_over and not earlier:
-        await oldnodes.wait_for_replacements(fleet.reachable_hosts, spec.name)
+        await takeover.wait_for_replacements(fleet.reachable_hosts, spec.name)
     asked = earlier.outline.membership if earlier else plan_membership(spec, None)
     stage = earlier.tls.stage if earlier else ""
     if earlier and not hosts:
@@ -193,7 +193,7 @@ async def _with_found_members(session: Session, request: Request, seen: Observat
     reachable = Observed(in_file, {}).facts
     if request.takes_over:  # the old servers know their peers
         require_reachable(session.spec, session.file, session.fleet, in_file)
-        found = await oldnodes.find_members(session.fleet, session.spec, reachable, _old_login(session))
+        found = await takeover.find_members(session.fleet, session.spec, reachable, _old_login(session))
         return replace(seen, found_members=found)
     if len(reachable) < len(in_file):  # one of the others might have the record
         return seen
@@ -239,7 +239,7 @@ async def _read_nodes(
     seen = replace(
         seen,
         nodes=views,
-        old_processes=await oldnodes.old_processes(fleet.hosts, old_views),
+        old_processes=await takeover.old_processes(fleet.hosts, old_views),
         twins=await fleet.views(draft.twins),
     )
     observed = observed_of(request, seen, outlined)
@@ -272,7 +272,7 @@ async def _views(session: Session, draft: Desired, outlined: Outline) -> dict[st
         if isinstance(facts := hosts[n.host], HostFacts)
     }
     fleet.log_in_as(Login(ADMIN, session.secrets.admin), _old_login(session), old_addresses)
-    await oldnodes.choose_sentinel_logins(fleet, old_nodes)
+    await takeover.choose_sentinel_logins(fleet, old_nodes)
     views = await fleet.views(
         node
         for node in draft.all_nodes
@@ -281,7 +281,7 @@ async def _views(session: Session, draft: Desired, outlined: Outline) -> dict[st
         or is_started(node, draft.hosts[node.host], facts)  # even if its files were deleted
         or node.name in outlined.hand_built
     )
-    views = await oldnodes.with_details(fleet, old_nodes, views)
+    views = await takeover.with_details(fleet, old_nodes, views)
     fleet.close_preconnected()
     return views
 

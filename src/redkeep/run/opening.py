@@ -13,18 +13,18 @@ from pathlib import Path
 
 from redkeep.errors import HostUnreachable, RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
+from redkeep.hosts.ssh.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Note
-from redkeep.model.migrateadvice import migrate_instead, source_url
+from redkeep.model.migrate.advice import migrate_instead, source_url
 from redkeep.planning.derive import State
 from redkeep.planning.growth.runningform import running_form
 from redkeep.planning.hostfiles.acl import account_role
 from redkeep.planning.hostfiles.quoting import check_secret
+from redkeep.run.endpoint import Proxies
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.observing import current_state
-from redkeep.run.proxies import Proxies
 from redkeep.run.readahead import Read, reading_ahead
 from redkeep.run.session import Session, wanted_engine
 from redkeep.run.waiting import REPORT_TO

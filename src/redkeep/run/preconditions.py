@@ -9,9 +9,9 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.topology import Unreachable
 from redkeep.planning.derive import State
+from redkeep.planning.failover.switchover import is_writable
 from redkeep.planning.health.replaced import before_giving_up, replacement
 from redkeep.planning.identity import identities, is_copy, removal_reports
-from redkeep.planning.switchover import is_writable
 from redkeep.run.missinghosts import require_reachable
 from redkeep.run.session import Session
 

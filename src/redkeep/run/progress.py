@@ -6,7 +6,7 @@ import time
 
 from redkeep.messages import tr, tr_in
 from redkeep.model.events import Emit, Progress
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 _INTERVAL = 0.5  # seconds
 _KIB, _MIB = 1 << 10, 1 << 20

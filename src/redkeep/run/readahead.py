@@ -11,16 +11,16 @@ from contextlib import contextmanager, suppress
 from typing import Literal
 
 from redkeep.errors import RedkeepError
-from redkeep.hosts.facts import gather_facts
-from redkeep.hosts.processes import package_of
+from redkeep.hosts.facts.host import gather_facts
+from redkeep.hosts.facts.processes import package_of
 from redkeep.install import installers
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import EngineRequest
-from redkeep.planning.placing.membership import plan_membership
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.planning.placement.membership import plan_membership
 from redkeep.run.factsquery import facts_query
-from redkeep.run.fixes import software_of
 from redkeep.run.fleet import Fleet
 from redkeep.run.health.backuptimes import recorded_on
+from redkeep.run.updates import software_of
 
 Read = Literal["observation", "package", "software", "all software", "backups"]
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
-from redkeep.hosts.facts import FactsQuery, gather_facts
-from redkeep.hosts.sessions import Sessions, connect_removed
+from redkeep.hosts.facts.host import FactsQuery, gather_facts
+from redkeep.hosts.ssh.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
 from redkeep.planning.derive import State
 from redkeep.planning.identity import hosts_with_old_servers

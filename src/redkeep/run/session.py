@@ -20,17 +20,17 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.edit import Edit
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import EngineRequest
+from redkeep.model.endpoint import OldServer
+from redkeep.model.engine.repository import Repository
+from redkeep.model.engine.versions import EngineRequest
 from redkeep.model.events import Note
-from redkeep.model.proxy import OldServer
-from redkeep.model.repository import Repository
-from redkeep.planning.endpoint import old_server_of
+from redkeep.planning.endpoint.proxies import old_server_of
 from redkeep.planning.hostfiles.accountacl import tester_password
 from redkeep.planning.hostfiles.acl import APP, TESTER, Secrets
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.ownprogram import copies_folder
+from redkeep.planning.takeover.ownprogram import copies_folder
+from redkeep.run.endpoint import Proxies
 from redkeep.run.fleet import Fleet
-from redkeep.run.proxies import Proxies
 from redkeep.run.waiting import REPORT_TO
 from redkeep.state.appliedfile import AppliedFile
 from redkeep.state.hostrecords import read_host_records

@@ -12,7 +12,7 @@ from redkeep.errors import NodeUnreachable, ReplyError, StuckError, WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.topology import NodeView
-from redkeep.run.replicas import (
+from redkeep.run.replication.replicas import (
     Info,
     saving_seconds,
     wait_for_writes_of,

@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from redkeep.model.plan import Stage
-from redkeep.run.backuphooks import around_move
+from redkeep.run.backup import around_move
 from redkeep.run.context import Context
-from redkeep.run.slotmoves.atomic import restore_logins
+from redkeep.run.slots.atomic import restore_logins
 from redkeep.run.snapshots import save_moved_keys
 
 

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 
 from redkeep.errors import UsageError
-from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.model.advice import SUBJECT
 from redkeep.model.events import Approval, Approve
-from redkeep.model.targets import Access, Target
+from redkeep.model.typed.targets import Access, Target
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 
 
@@ -35,7 +35,7 @@ async def target_hosts(
 def _with_file(wanted: HostSelection, names: Sequence[str]) -> HostSelection:
     """A container's host can be a name of the deployment file, which has its login and its key."""
     from redkeep.model.deploymentfile.load import load
-    from redkeep.model.typedtext import NotText, decode
+    from redkeep.model.typed.text import NotText, decode
     from redkeep.smallfiles import read_small
     from redkeep.state.localstate import LocalState
 

@@ -19,19 +19,19 @@ from redkeep.errors import RedkeepError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import joined, tr
+from redkeep.model.network.transfer import RateMeter
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
-from redkeep.model.transfer import RateMeter
 from redkeep.model.troubles import Kind
 from redkeep.model.values import Value
 from redkeep.observe.origins import origin
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.endpoint import reachable_proxies
-from redkeep.planning.placing.allowfrom import covers
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.failover.switchover import is_primary
+from redkeep.planning.firewall.allowfrom import covers
 from redkeep.run.health.assess import readiness
-from redkeep.run.health.proxies import write_problem
+from redkeep.run.health.endpoint import write_problem
 from redkeep.run.session import Session
 from redkeep.run.snapshots import save_snapshot
 from redkeep.run.waiting import Pending, wait_for

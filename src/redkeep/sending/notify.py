@@ -18,7 +18,7 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.libraries import require
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
-from redkeep.model.recipients import apprise_url
+from redkeep.model.typed.recipients import apprise_url
 from redkeep.sending.alertsettings import Alerts
 from redkeep.sending.replies import Failure, heartbeat_refusal, refusal, service_of
 

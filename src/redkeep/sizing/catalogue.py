@@ -14,7 +14,7 @@ from pathlib import Path
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.events import Emit, Note, ignore
-from redkeep.model.typedtext import decode, parse_number
+from redkeep.model.typed.text import decode, parse_number
 from redkeep.model.values import Value
 from redkeep.sizing.importing import Row, response_rows
 from redkeep.sizing.pricelist import table_rows

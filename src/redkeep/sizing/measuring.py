@@ -19,7 +19,7 @@ from typing import Any
 
 from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, run_temporary_server
 from redkeep.messages import tr
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit
 from redkeep.model.slots import SLOTS, key_slot
 from redkeep.model.values import Value

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.finding import either
-from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain, yes_or_no
+from redkeep.model.typed.text import AmbiguousNumber, parse_number, plain, yes_or_no
 from redkeep.sizing.importing import Row
 
 #: Column with numbers -> the unit that may follow a number in it.

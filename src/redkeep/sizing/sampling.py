@@ -21,7 +21,7 @@ from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note, Progress
 from redkeep.model.slots import key_slot
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from redkeep.model.values import Value
 from redkeep.run.targethosts import refuse_all
 from redkeep.sizing.measuring import MemoryModel, empty_server, fit_model, sample_size, used_memory

@@ -8,8 +8,8 @@ from typing import Any
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
-from redkeep.model.sizes import parse_size
-from redkeep.model.typedtext import parse_number, plain
+from redkeep.model.typed.sizes import parse_size
+from redkeep.model.typed.text import parse_number, plain
 from redkeep.model.values import Value
 
 KINDS = ("string", "hash", "set", "zset", "list", "stream")

@@ -12,10 +12,10 @@ from redkeep.errors import RefusedError
 from redkeep.keys.tempserver import binary_at
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Mode
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.sizes import human
-from redkeep.model.targets import Access
+from redkeep.model.typed.sizes import human
+from redkeep.model.typed.targets import Access
 from redkeep.model.values import Value
 from redkeep.run.targethosts import refuse_all
 from redkeep.sizing.catalogue import catalogue, of_clouds

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.state.localstate import LocalState
 

@@ -16,7 +16,7 @@ from typing import Any
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
 from redkeep.state.localstate import LocalState
 

@@ -15,7 +15,7 @@ from redkeep.errors import CommandFailed, DamagedRecord, HostError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, former_members

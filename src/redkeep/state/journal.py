@@ -11,8 +11,8 @@ from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
-from redkeep.model.formats import MALFORMED, Format
 from redkeep.model.plan import Step
+from redkeep.model.state.formats import MALFORMED, Format
 from redkeep.model.values import Value
 
 #: Each line has its own format, because different versions of Redkeep append to one file.

@@ -8,8 +8,8 @@ from dataclasses import asdict
 from typing import Any
 
 from redkeep.errors import RedkeepError
-from redkeep.model.formats import MALFORMED
-from redkeep.model.updates import Learned, Offer
+from redkeep.model.state.formats import MALFORMED
+from redkeep.model.updates.fixes import Learned, Offer
 from redkeep.state.localstate import LocalState
 
 _FILE = "fixes.json"

@@ -20,14 +20,14 @@ from itertools import islice, starmap
 
 from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
-from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
+from redkeep.hosts.facts.host import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
-from redkeep.model.lockholder import LockHolder, operator_line
-from redkeep.model.sizes import duration
+from redkeep.model.state.lockholder import LockHolder, operator_line
 from redkeep.model.topology import Observed
+from redkeep.model.typed.sizes import duration
 from redkeep.planning.window.turns import TURN_SECONDS
 from redkeep.state.heartbeat import beating
 from redkeep.tasks import in_background, raise_first_error

@@ -14,11 +14,11 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.messages import tr
-from redkeep.model.formats import Format
-from redkeep.model.proxy import ProxyRecord
+from redkeep.model.endpoint import ProxyRecord
+from redkeep.model.state.formats import Format
 from redkeep.model.values import Value
 from redkeep.planning.identity import Identity
-from redkeep.planning.placing.placement import host_of
+from redkeep.planning.placement.assignment import host_of
 from redkeep.state.localstate import LocalState
 
 _FILE = "members.json"

@@ -6,7 +6,7 @@ import json
 from contextlib import suppress
 from dataclasses import field
 
-from redkeep.model.formats import MALFORMED
+from redkeep.model.state.formats import MALFORMED
 from redkeep.model.values import Value
 from redkeep.state.localstate import LocalState
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from redkeep.messages import tr
-from redkeep.model.descent import fork_of
-from redkeep.model.formats import Document, Format
+from redkeep.model.copies.descent import fork_of
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.state.localstate import LocalState

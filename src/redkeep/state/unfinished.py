@@ -27,20 +27,20 @@ from redkeep.errors import DamagedRecord, HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import BEHIND, Missed, hosts_behind
 from redkeep.model.deploymentfile.digest import digest, digests_without_operator_keys
 from redkeep.model.deploymentfile.edit import Edit, compare
 from redkeep.model.deploymentfile.keyvalues import key_values
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.files import RemoteFile
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.sizes import duration
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.slots import SlotRange, in_ranges, parse_ranges, ranges_text
+from redkeep.model.state.lockholder import LockHolder
+from redkeep.model.state.missedchanges import BEHIND, Missed, hosts_behind
 from redkeep.model.topology import Observed
+from redkeep.model.typed.sizes import duration
 from redkeep.model.values import Value
-from redkeep.planning import restore
+from redkeep.planning.backup import restore
+from redkeep.planning.failover.switchover import PrimaryChange
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.switchover import PrimaryChange
 from redkeep.state import appliedfile, format0, newfile
 from redkeep.state.appliedfile import AppliedFile
 from redkeep.state.hostrecords import UNFINISHED, HostRecords, StoredRequests, read_host_records
@@ -283,7 +283,10 @@ def _time_left(unfinished: Unfinished, observed: Observed) -> str:
 
 
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
-    """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
+    """Returns messages about interrupted commands and damaged records.
+
+    ``planning/failover/switchover.py`` reports switchovers.
+    """
     lines = [error.what + f" ({error.where}): " + error.next for error in unfinished.damaged]
     running = {LockHolder.read(facts.lock_holder).kind.partition(" ")[0] for facts in observed.facts.values()}
     if (left := restarts_left(unfinished, observed)) and running & {"restart", "update", "apply"}:

@@ -16,7 +16,7 @@ from typing import Any
 
 from redkeep.errors import EngineError, HostError, HostUnreachable, RefusedError, ReplyError
 from redkeep.hosts.base import Host, Streams
-from redkeep.hosts.sessions import Sessions
+from redkeep.hosts.ssh.sessions import Sessions
 from redkeep.install import bundled
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -24,9 +24,9 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.topology import NodeView, Unreachable
-from redkeep.planning.confirmed import confirmed_primaries
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
 from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.fleet import Fleet
 from redkeep.run.observing import current_state

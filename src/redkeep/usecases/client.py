@@ -17,11 +17,11 @@ from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.containers import proxy_host
+from redkeep.model.containers.bridges import proxy_host
 from redkeep.model.deploymentfile.accounts import EVERYTHING, Account
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import TESTER

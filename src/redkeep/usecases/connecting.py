@@ -6,7 +6,7 @@ import asyncio
 import importlib
 from pathlib import Path
 
-from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
+from redkeep.hosts.ssh.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.state.localstate import LocalState

@@ -15,7 +15,7 @@ from typing import Any
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
-from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hosts.facts.host import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -27,20 +27,20 @@ from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
-from redkeep.planning.migration.record import MIGRATE
-from redkeep.planning.placing.membership import plan_membership
-from redkeep.planning.placing.placement import host_of, port_of
-from redkeep.run.backuphooks import announce_destruction
+from redkeep.planning.migrate.record import MIGRATE
+from redkeep.planning.placement.assignment import host_of, port_of
+from redkeep.planning.placement.membership import plan_membership
+from redkeep.run.backup import announce_destruction
 from redkeep.run.door import begin_change
-from redkeep.run.migration.relay import relays_in_use, remove_relay
-from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
+from redkeep.run.migrate.relay import relays_in_use, remove_relay
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts, require_all_hosts
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
+from redkeep.run.steps.endpoint import take_down_proxy
 from redkeep.run.steps.processes import stop_supervised
-from redkeep.run.steps.proxies import take_down_proxy
 from redkeep.run.steps.removal import remove_copies_script, remove_units_script, remove_user_script
+from redkeep.run.takeover import REPLACE_LIMIT, stop_old_script
 from redkeep.usecases.leftovers import remove_programs
 
 

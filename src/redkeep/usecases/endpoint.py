@@ -9,18 +9,18 @@ from redkeep.errors import RefusedError
 from redkeep.install.haproxy import require_package
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
+from redkeep.model.endpoint import FRONT, OLD_SERVER
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
-from redkeep.model.proxy import FRONT, OLD_SERVER
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
 from redkeep.observe.reachability import probe
 from redkeep.planning.derive import State
-from redkeep.planning.endpoint import reachable_proxies, require_proxies
-from redkeep.planning.migration.record import MIGRATE
-from redkeep.planning.placing.probes import Probe
-from redkeep.run.health.proxies import repair_command
-from redkeep.run.migration.relay import leave_front, remove_relay
+from redkeep.planning.endpoint.proxies import reachable_proxies, require_proxies
+from redkeep.planning.migrate.record import MIGRATE
+from redkeep.planning.network.probes import Probe
+from redkeep.run.health.endpoint import repair_command
+from redkeep.run.migrate.relay import leave_front, remove_relay
 from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotating_roles
 from redkeep.state.secrets.secretsfile import CA

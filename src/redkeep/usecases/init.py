@@ -20,8 +20,8 @@ from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import validate_network
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.privateranges import is_private, is_public
-from redkeep.model.typedtext import plain
+from redkeep.model.network.privateranges import is_private, is_public
+from redkeep.model.typed.text import plain
 from redkeep.model.values import Value
 from redkeep.state import newfile, oldcontainer
 from redkeep.state.localstate import LocalState

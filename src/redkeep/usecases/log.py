@@ -17,22 +17,22 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError
-from redkeep.hosts.keptcopies import parse_kept, parse_missed_restores, query_kept
+from redkeep.hosts.facts.keptcopies import parse_kept, parse_missed_restores, query_kept
 from redkeep.messages import joined, tr, trn
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.backup.flushes import Flush, way_back
+from redkeep.model.copies.kept import KeptCopy, possible_losses, with_missed_restores
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
-from redkeep.model.failovers import timeline
+from redkeep.model.failover.pastfailovers import timeline
 from redkeep.model.finding import listed
-from redkeep.model.flushes import Flush, way_back
-from redkeep.model.kept import KeptCopy, possible_losses, with_missed_restores
-from redkeep.model.serverlog import LogEvent
+from redkeep.model.logs.serverlog import LogEvent
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value
 from redkeep.observe.pastevents import deployment_events, with_results
 from redkeep.observe.visits import examine_node
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.backuphooks import stored_flushes
+from redkeep.run.backup import stored_flushes
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session

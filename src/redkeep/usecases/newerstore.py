@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.sizes import iso_time
 from redkeep.model.slots import SLOTS, SlotRange
-from redkeep.planning.copies import complete_until
+from redkeep.model.typed.sizes import iso_time
+from redkeep.planning.backup.refill import Refill
+from redkeep.planning.copies.bestcopy import complete_until
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.refill import Refill
 from redkeep.run.session import Session
 from redkeep.wire import replies
 

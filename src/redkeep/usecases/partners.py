@@ -14,18 +14,18 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run, about
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.partner import PARTNER, Partner
-from redkeep.model.targets import Access, Target
+from redkeep.model.migrate.otherdeployment import PARTNER, Partner
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import Access, Target
 from redkeep.planning.derive import State
+from redkeep.planning.failover.switchover import is_primary, is_writable
+from redkeep.planning.firewall.hostfirewall import firewall_steps
 from redkeep.planning.hostfiles.acl import ADMIN, is_application_role
-from redkeep.planning.hostfirewall import firewall_steps
 from redkeep.planning.planner import plan
 from redkeep.planning.provision import provision_steps
 from redkeep.planning.request import Request
-from redkeep.planning.switchover import is_primary, is_writable
 from redkeep.run.door import begin_change
-from redkeep.run.migration.storing import stored_migration
+from redkeep.run.migrate.storing import stored_migration
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.hosts.sessions import connect_in_outage, host_key_prompt, refuse_adopted
+from redkeep.hosts.ssh.sessions import connect_in_outage, host_key_prompt, refuse_adopted
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
@@ -19,13 +19,13 @@ from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value
-from redkeep.planning.applicationchanges import change_of_primary
-from redkeep.planning.awaiting import Wait
-from redkeep.planning.copies import best_replica, has_copy, newer_replica, starting_replicas
+from redkeep.planning.accounts.applicationchanges import change_of_primary
+from redkeep.planning.copies.awaiting import Wait
+from redkeep.planning.copies.bestcopy import best_replica, has_copy, newer_replica, starting_replicas
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.endpoint import reachable_proxies
-from redkeep.planning.recovery import (
+from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.failover.recovery import (
     cost_of_ending,
     failed_primary,
     lacks_majority,
@@ -35,17 +35,17 @@ from redkeep.planning.recovery import (
     unconfirmed_primary,
     wait_to_end,
 )
-from redkeep.planning.successor import promotion_step
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.failover.successor import promotion_step
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
-from redkeep.run.health.proxies import unchecked_proxies, write_problem
+from redkeep.run.health.endpoint import unchecked_proxies, write_problem
 from redkeep.run.observing import current_state, with_current_proxies
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.endwait import end_wait
-from redkeep.run.steps.failover import fail_over
+from redkeep.run.steps.failover.promote import fail_over
 from redkeep.run.waiting import wait_for
 from redkeep.state import promotion
 from redkeep.state.localstate import LocalState

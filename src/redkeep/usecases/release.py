@@ -13,10 +13,10 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredHost, DesiredNode
-from redkeep.planning.endpoint import reachable_proxies
+from redkeep.planning.endpoint.proxies import reachable_proxies
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.hostfiles.unixsocket import with_socket
 from redkeep.planning.planner import plan as plan_apply

@@ -25,13 +25,14 @@ from redkeep.model.plan import Plan
 from redkeep.model.slots import SLOTS, in_ranges, ranges_text
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
-from redkeep.planning import reshard as planning
-from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.cluster import cluster_views
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
-from redkeep.planning.modulemoves import require_same_modules, staying_data
-from redkeep.planning.reshard import (
+from redkeep.planning.memory.capacity import check_keys_fit, eviction_risk, memory_overflows
+from redkeep.planning.modules.slotmoves import require_same_modules, staying_data
+from redkeep.planning.replication.synccost import move_bytes
+from redkeep.planning.slots import reshard as planning
+from redkeep.planning.slots.reshard import (
     BalanceBy,
     Shard,
     SlotMove,
@@ -39,7 +40,6 @@ from redkeep.planning.reshard import (
     remaining_moves,
     unsettled_slots,
 )
-from redkeep.planning.synccost import move_bytes
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, probing
@@ -47,12 +47,12 @@ from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts
 from redkeep.run.session import Session
-from redkeep.run.slotmoves.emptyshards import keep_empty_shards
-from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
-from redkeep.run.slotmoves.moduledata import require_movable
-from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
-from redkeep.run.slotmoves.slotsizes import slot_bytes
-from redkeep.run.slotmoves.transfer import open_node
+from redkeep.run.slots.emptyshards import keep_empty_shards
+from redkeep.run.slots.keycounts import stray_slots, with_key_counts
+from redkeep.run.slots.moduledata import require_movable
+from redkeep.run.slots.movestate import MAX_LATENCY, MoveState
+from redkeep.run.slots.slotsizes import slot_bytes
+from redkeep.run.slots.transfer import open_node
 from redkeep.run.stagehooks import around_stage
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify

@@ -26,8 +26,8 @@ from redkeep.run.converge import StepResult
 from redkeep.run.door import begin_change
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
-from redkeep.run.steps.reboot import refuse_own_computer
-from redkeep.run.steps.stopping import refuse_foreseen
+from redkeep.run.steps.restarts.reboot import refuse_own_computer
+from redkeep.run.steps.restarts.stopping import refuse_foreseen
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.state.unfinished import restarts_left, restore_status, start_ids
 from redkeep.usecases.apply.hungnodes import hung_nodes, restart_hung

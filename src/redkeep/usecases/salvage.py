@@ -15,18 +15,18 @@ from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import script
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.damagedcommand import damaged_command
+from redkeep.model.datafiles.damagedcommand import damaged_command
+from redkeep.model.datafiles.loadfailure import LoadFailure
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
-from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.plan import Plan, Step
-from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView, Unreachable
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.failover.recovery import intact_copy, load_remedy
 from redkeep.planning.identity import stored_modules
-from redkeep.planning.recovery import intact_copy, load_remedy
 from redkeep.run.converge import Round, converge
 from redkeep.run.door import begin_change
 from redkeep.run.health.loadfailures import load_failures

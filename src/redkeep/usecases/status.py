@@ -8,49 +8,49 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from redkeep.hosts.sessions import Sessions
+from redkeep.hosts.ssh.sessions import Sessions
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import BackupTimes
+from redkeep.model.backup.running import RunningBackup
+from redkeep.model.copies.kept import KeptCopy, possible_losses
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.health import Health, HealthState
-from redkeep.model.kept import KeptCopy, possible_losses
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.partner import Partner
-from redkeep.model.runningbackup import RunningBackup
+from redkeep.model.migrate.otherdeployment import Partner
+from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
-from redkeep.model.updates import Updates
+from redkeep.model.updates.fixes import Updates
 from redkeep.model.values import Value
-from redkeep.planning.alertstatus import AlertStatus
-from redkeep.planning.awaiting import Deadline, deadlines
+from redkeep.planning.copies.awaiting import Deadline, deadlines
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.endpoint import unreachable_proxy_notes
+from redkeep.planning.endpoint.proxies import unreachable_proxy_notes
+from redkeep.planning.failover.survival import shared_host_note
+from redkeep.planning.failover.switchover import primary_hints
 from redkeep.planning.growth.tls import is_changing_tls, tls_notes
 from redkeep.planning.growth.tocluster import is_converting
+from redkeep.planning.health.alertstatus import AlertStatus
 from redkeep.planning.health.replaced import replacement, undone_promotion_note
+from redkeep.planning.health.writewarnings import maxmemory_of
 from redkeep.planning.identity import check_owner
-from redkeep.planning.oldservers.sockets import open_socket_notes
-from redkeep.planning.placing.survival import shared_host_note
-from redkeep.planning.reshard import primary_of_node
-from redkeep.planning.switchover import primary_hints
+from redkeep.planning.slots.reshard import primary_of_node
+from redkeep.planning.takeover.sockets import open_socket_notes
 from redkeep.planning.window.summary import WindowStatus, update_advice
-from redkeep.planning.writewarnings import maxmemory_of
 from redkeep.run.door import partner_texts
-from redkeep.run.fixes import known_updates, state_and_software
 from redkeep.run.health.applied import as_applied
 from redkeep.run.health.assess import assess, pending_steps
 from redkeep.run.jobs.lastrestore import restore_lines
 from redkeep.run.keeping import awaiting_notice
-from redkeep.run.migration.observing import no_hosts_error
+from redkeep.run.migrate.observing import no_hosts_error
 from redkeep.run.olderfile import might_be_older, older_file_risk
 from redkeep.run.opening import open_for_look
 from redkeep.run.preconditions import check_duplicate_hosts, check_names
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
-from redkeep.run.windowstatus import missing_after_reboots, window_status
+from redkeep.run.updates import known_updates, state_and_software
+from redkeep.run.window import missing_after_reboots, window_status
 from redkeep.state.lock import lock_holder, window_turn
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.unfinished import unfinished_lines

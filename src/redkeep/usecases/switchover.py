@@ -26,12 +26,11 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.finding import either
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
-from redkeep.planning.applicationchanges import change_of_primary
+from redkeep.planning.accounts.applicationchanges import change_of_primary
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.endpoint import require_known_to_proxies
-from redkeep.planning.growth.tls import tls_steps
-from redkeep.planning.switchover import (
+from redkeep.planning.endpoint.proxies import require_known_to_proxies
+from redkeep.planning.failover.switchover import (
     PrimaryChange,
     check_roles_known,
     choose_candidate,
@@ -43,6 +42,7 @@ from redkeep.planning.switchover import (
     restoring_switchovers,
     switchover_step,
 )
+from redkeep.planning.growth.tls import tls_steps
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, current_primaries, probing, shard_name
@@ -51,7 +51,7 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_all_hosts
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
-from redkeep.run.steps.abortedfailover import SwitchoverUndone
+from redkeep.run.steps.failover.abortedfailover import SwitchoverUndone
 from redkeep.usecases.loadedscripts import script_notes
 
 _TO_OPTION = "redkeep switchover --to"

@@ -9,19 +9,19 @@ from typing import Any, Literal
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import hosts_behind
-from redkeep.model.containers import proxy_host
+from redkeep.model.containers.bridges import proxy_host
 from redkeep.model.deploymentfile.spec import Mode, Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
+from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
-from redkeep.planning.confirmed import confirmed_primaries
 from redkeep.planning.derive import State
-from redkeep.planning.dnsnames import applied_names, names_for_clients
+from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
 from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
 from redkeep.planning.hostfiles.quoting import redis_url
 from redkeep.planning.identity import stored_decisions
+from redkeep.planning.network.dnsnames import applied_names, names_for_clients
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_for_look
 from redkeep.run.preconditions import require_all_hosts

@@ -7,7 +7,7 @@ import time
 
 #: A sleep that ends late by at most this number of seconds does not count as a delay.
 _TOLERATED_DELAY_S = 0.1
-#: Total seconds for which this process was suspended or overloaded. ``probe.py`` does not count them as an outage.
+#: Total seconds for which this process was suspended or overloaded. ``probes/probe.py`` does not count them as an outage.
 own_delay = 0.0
 
 _offset = time.time() - time.monotonic()

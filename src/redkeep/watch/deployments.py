@@ -21,8 +21,8 @@ from redkeep.errors import HostUnreachable, RedkeepError, RefusedError
 from redkeep.messages import Message, tr
 from redkeep.messages.language import CHINESE, WITH_TRANSLATIONS
 from redkeep.model.advice import Run
-from redkeep.model.targets import Access, Target
 from redkeep.model.topology import HostFacts
+from redkeep.model.typed.targets import Access, Target
 from redkeep.model.values import Value
 from redkeep.sending.alertsettings import Alerts
 
@@ -49,7 +49,7 @@ class WatchedDeployment(Value):
     #: the result of ``describe``
     description: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: a digest that changes whenever a command changes the deployment, read just before the description was made;
-    #: empty if unknown (``Changes.version`` in ``connections.py``)
+    #: empty if unknown (``Changes.version`` in ``probes/connections.py``)
     version: str = ""
 
     @property

@@ -1,9 +1,9 @@
 """The main loop of ``redkeep watch``.
 
-One ``Probe`` per shard reports outages (``probe.py``). The loop groups them into incidents (``incidents.py``), stores
-the incidents, announces them (``announcer.py``), and updates the status page. The rest of the deployment's health
-comes from ``redkeep status`` and ``redkeep check`` (``examiner.py``), and what uses the memory and the time from
-``redkeep keys`` and ``redkeep top`` (``usage.py``).
+One ``Probe`` per shard reports outages (``probes/probe.py``). The loop groups them into incidents
+(``alerts/incidents.py``), stores the incidents, announces them (``alerts/announcer.py``), and updates the status page.
+The rest of the deployment's health comes from ``redkeep status`` and ``redkeep check`` (``health/examiner.py``), and
+what uses the memory and the time from ``redkeep keys`` and ``redkeep top`` (``health/usage.py``).
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ from redkeep.messages import tr
 from redkeep.sending import notify
 from redkeep.sending.outbox import Message
 from redkeep.watch import clock, service
-from redkeep.watch.announcer import Announcer
-from redkeep.watch.connections import Changes, DeploymentInfo, run_probes
+from redkeep.watch.alerts.announcer import Announcer
+from redkeep.watch.alerts.incidents import Incident, IncidentTracker, Outage
+from redkeep.watch.alerts.texts import ENGLISH, Texts
 from redkeep.watch.deployments import WatchedDeployment, read_managed, run_redkeep
-from redkeep.watch.examiner import Examiner
-from redkeep.watch.forecast import seconds_until_full
-from redkeep.watch.history import (
+from redkeep.watch.health.examiner import Examiner
+from redkeep.watch.health.forecast import seconds_until_full
+from redkeep.watch.health.usage import UsageWatcher
+from redkeep.watch.history.store import (
     MAX_SILENCE_S,
     RETENTION_S,
     History,
@@ -37,14 +39,12 @@ from redkeep.watch.history import (
     read_raw,
     watch_lock,
 )
-from redkeep.watch.incidents import Incident, IncidentTracker, Outage
-from redkeep.watch.probe import Probe
-from redkeep.watch.texts import ENGLISH, Texts
-from redkeep.watch.traffic import total
-from redkeep.watch.usage import UsageWatcher
+from redkeep.watch.probes.connections import Changes, DeploymentInfo, run_probes
+from redkeep.watch.probes.probe import Probe
+from redkeep.watch.probes.traffic import total
 
 if TYPE_CHECKING:
-    from redkeep.watch.page import StatusPage
+    from redkeep.watch.page.content import StatusPage
 
 #: How often the loop reads the probes.
 _POLL_INTERVAL_S = 0.2

@@ -8,14 +8,15 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
-from redkeep.watch import clock, history
-from redkeep.watch.aftermath import kept_advice, kept_fact
-from redkeep.watch.checkups import HealthReport
-from redkeep.watch.connections import run_probes
+from redkeep.watch import clock
+from redkeep.watch.alerts.aftermath import kept_advice, kept_fact
+from redkeep.watch.alerts.texts import Texts, incident_json
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
+from redkeep.watch.health.checkups import HealthReport
+from redkeep.watch.history import store as history
 from redkeep.watch.monitor import wait_for_probes
-from redkeep.watch.probe import Probe
-from redkeep.watch.texts import Texts, incident_json
+from redkeep.watch.probes.connections import run_probes
+from redkeep.watch.probes.probe import Probe
 
 
 class WatchStatus(Value):

@@ -16,10 +16,10 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.usecases.url import url
-from redkeep.watch.connections import run_probes
 from redkeep.watch.deployments import WatchedDeployment
-from redkeep.watch.page import PORT
-from redkeep.watch.probe import Probe
+from redkeep.watch.page.content import PORT
+from redkeep.watch.probes.connections import run_probes
+from redkeep.watch.probes.probe import Probe
 
 _EXPORTER_ADDRESS = "127.0.0.1:9121"
 #: alert -> (severity, duration, expression, summary)

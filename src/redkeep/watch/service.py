@@ -17,10 +17,10 @@ from redkeep.hosts.local import LocalHost
 from redkeep.hostscripts import LAUNCHER
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.sending.notify import urls
 from redkeep.state.localstate import LocalState
-from redkeep.watch.history import WatchedByService, watch_lock
+from redkeep.watch.history.store import WatchedByService, watch_lock
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec

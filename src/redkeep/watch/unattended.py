@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
-from redkeep.model.prompts import TERMINAL, UNATTENDED
+from redkeep.model.typed.prompts import TERMINAL, UNATTENDED
 
 
 class _NoAnswers:

@@ -4,5 +4,5 @@
 hosts (``board.py``), and votes. ``turn.py`` does this host's work, through ``ownnodes.py``, with what ``ownhost.py``
 and ``nodes.py`` see. ``backup.py`` and ``outage.py`` surround the stop of a primary that has no failover.
 ``memory.py`` is what survives a run, and ``reports.py`` tells the owner. The decisions are in ``planning/window/``
-and ``planning/stopping/``.
+and ``planning/restarts/stopping/``.
 """

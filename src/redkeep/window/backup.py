@@ -10,9 +10,9 @@ from contextlib import suppress
 from redkeep.errors import EngineError, RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
-from redkeep.model.formats import MALFORMED
+from redkeep.model.state.formats import MALFORMED
 from redkeep.model.topology import NodeView
-from redkeep.planning.stopping.health import node_problem
+from redkeep.planning.restarts.stopping.health import node_problem
 from redkeep.planning.window.turns import TURN_SECONDS
 from redkeep.window.nodes import Nodes
 from redkeep.window.settings import WindowSettings

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress
 
 from redkeep.errors import WireError
-from redkeep.model.formats import MALFORMED
+from redkeep.model.state.formats import MALFORMED
 from redkeep.planning.hostfiles.acl import GATE
 from redkeep.planning.window.turns import Notice
 from redkeep.window.nodes import Nodes

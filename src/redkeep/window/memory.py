@@ -13,8 +13,8 @@ from pathlib import Path
 
 from redkeep.errors import DamagedRecord, RefusedError
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
-from redkeep.model.lastround import LastRound
+from redkeep.model.state.formats import Document, Format
+from redkeep.model.window.lastround import LastRound
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.window.turns import Outcome, Step
 
@@ -139,7 +139,7 @@ class Memory:
 
 
 def log(layout: Layout, text: str, *, shared: bool = False) -> None:
-    """Adds a line for ``redkeep log`` (``hosts/pastevents.py``). ``shared``: all hosts write the same line."""
+    """Adds a line for ``redkeep log`` (``hosts/logs/pastevents.py``). ``shared``: all hosts write the same line."""
     text, path = " ".join(text.split()), Path(layout.window_log)
     sys.stderr.write(text + "\n")
     with suppress(OSError):  # a full disk
@@ -158,7 +158,7 @@ def note_last_round(layout: Layout, change: Callable[[LastRound], LastRound]) ->
 
 
 def note_doubt(layout: Layout, doubt: str) -> None:
-    """Tells ``run/windowstatus.py`` when and why a refresh of the package lists has failed. Empty if it has not."""
+    """Tells ``run/window.py`` when and why a refresh of the package lists has failed. Empty if it has not."""
     with suppress(OSError):  # a full disk
         _replace(Path(layout.window_doubt), doubt and f"{int(time.time())} {doubt}")
 

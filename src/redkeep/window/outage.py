@@ -14,11 +14,11 @@ from redkeep.hosts.base import Host
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
-from redkeep.planning.stopping.health import Views, is_saving
+from redkeep.model.typed.sizes import duration
+from redkeep.planning.restarts.stopping.health import Views, is_saving
 from redkeep.planning.window.failover import count_writable
-from redkeep.run.replicas import saving_seconds
+from redkeep.run.replication.replicas import saving_seconds
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.window.memory import Memory, Turn, log
 from redkeep.window.nodes import Nodes

@@ -10,23 +10,23 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import EngineError, HostError
-from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
-from redkeep.hosts.software import read_software
-from redkeep.hosts.upkeep import delete_note
+from redkeep.hosts.facts.host import OPERATOR_LOCK, FactsQuery, gather_facts
+from redkeep.hosts.facts.software import read_software
+from redkeep.hosts.facts.upkeep import delete_note
 from redkeep.install import package
 from redkeep.install.installation import Installation
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import EngineRequest, Source
-from redkeep.model.engineverdict import Verdict, judge
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.packageversions import newest_fix
-from redkeep.model.process import Package
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.verdict import Verdict, judge
+from redkeep.model.engine.versions import EngineRequest, Source
+from redkeep.model.restarts.upkeep import Refusal, Upkeep
+from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import HostFacts, NodeView
-from redkeep.model.upkeep import Refusal, Upkeep
+from redkeep.model.updates.packageversions import newest_fix
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import ROOT_BASE, ProxyLayout
-from redkeep.planning.stopping.guard import Evidence, installing
+from redkeep.planning.restarts.stopping.guard import Evidence, installing
 from redkeep.planning.window.due import Due, Signs, due_on
 from redkeep.planning.window.readiness import host_obstacle
 from redkeep.planning.window.supply import lacking_fixes, not_offered, with_cure, without_package
@@ -124,7 +124,7 @@ class OwnHost:
         return Look(facts, signs, due, obstacle, tuple(sorted(flaws)))
 
     def _verdicts(self, signs: Signs, facts: HostFacts) -> dict[str, Verdict]:
-        """As ``planning/updates.py`` judges them for ``status``."""
+        """As ``planning/updates/fixes.py`` judges them for ``status``."""
         verdicts, is_cluster = {}, self._settings.mode == "cluster"
         for name, view in signs.evidence.views.items():
             owner = signs.package and (

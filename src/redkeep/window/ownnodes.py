@@ -15,8 +15,8 @@ from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.topology import NodeView
 from redkeep.planning.hostfiles.units import STOP_SECONDS
-from redkeep.planning.stopping.health import role_of
-from redkeep.run.replicas import saving_seconds, sync_state
+from redkeep.planning.restarts.stopping.health import role_of
+from redkeep.run.replication.replicas import saving_seconds, sync_state
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.window.memory import log
 from redkeep.window.nodes import Nodes

@@ -10,9 +10,9 @@ from redkeep.errors import EngineError
 from redkeep.install import releases
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engineverdict import judge
-from redkeep.model.packageversions import newest_first, newest_fix
+from redkeep.model.engine.verdict import judge
 from redkeep.model.topology import NodeView
+from redkeep.model.updates.packageversions import newest_first, newest_fix
 from redkeep.window import reports
 from redkeep.window.memory import Memory, log
 from redkeep.window.nodes import Nodes

@@ -15,10 +15,10 @@ from redkeep.alerts.marks import TICK_S, Marks
 from redkeep.alerts.recipients import Recipients
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.endoflife import VULNERABILITIES
+from redkeep.model.engine.endoflife import VULNERABILITIES
 from redkeep.model.finding import by_key, listed
-from redkeep.model.lastround import LastRound, Result
-from redkeep.model.sizes import duration
+from redkeep.model.typed.sizes import duration
+from redkeep.model.window.lastround import LastRound, Result
 from redkeep.planning.window.turns import Outcome
 from redkeep.sending import notify
 from redkeep.sending.phrases import Phrases

@@ -16,10 +16,10 @@ from redkeep.errors import EngineError, HostError, LockedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.lockholder import window_line
-from redkeep.model.packageversions import series_of
+from redkeep.model.state.lockholder import window_line
 from redkeep.model.topology import NodeView
-from redkeep.planning.stopping.health import deployment_obstacle, role_of
+from redkeep.model.updates.packageversions import series_of
+from redkeep.planning.restarts.stopping.health import deployment_obstacle, role_of
 from redkeep.planning.window import turns
 from redkeep.planning.window.readiness import clock_obstacle
 from redkeep.planning.window.turns import Notice, Notices, Outcome, holder_of

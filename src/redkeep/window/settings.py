@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import cast
 
 from redkeep.alerts.settings import Settings, read_variables
-from redkeep.model.engine import Flavor
-from redkeep.model.timezones import zone_of
+from redkeep.model.engine.versions import Flavor
+from redkeep.model.typed.timezones import zone_of
 from redkeep.model.values import Value
-from redkeep.model.window import Period, Window
+from redkeep.model.window.hours import Period, Window
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
-from redkeep.planning.stopping.health import Views
+from redkeep.planning.restarts.stopping.health import Views
 from redkeep.planning.window.due import Policy
 from redkeep.planning.window.failover import without_failover
 

@@ -9,17 +9,17 @@ from contextlib import suppress
 from dataclasses import replace
 
 from redkeep.errors import EngineError, RedkeepError
-from redkeep.hosts.upkeep import write_note
+from redkeep.hosts.facts.upkeep import write_note
 from redkeep.hostscripts import invocation
 from redkeep.install import package
 from redkeep.messages import joined, tr
 from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
-from redkeep.planning.stopping.guard import Answer, Stop, installing, may_stop
-from redkeep.planning.stopping.health import Views, deployment_obstacle, followers, role_of
+from redkeep.planning.restarts.stopping.guard import Answer, Stop, installing, may_stop
+from redkeep.planning.restarts.stopping.health import Views, deployment_obstacle, followers, role_of
 from redkeep.planning.window.turns import REBOOT_SECONDS, TURN_SECONDS, Step
-from redkeep.run.replicas import saving_seconds, sync_state
+from redkeep.run.replication.replicas import saving_seconds, sync_state
 from redkeep.run.upkeep import wait_for_tenants
 from redkeep.run.waiting import Pending, wait_for
 from redkeep.window import backup, outage

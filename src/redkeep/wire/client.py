@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, cast
 from redkeep.errors import ErrorKind, ForeignListener, NodeUnreachable, ReplyError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import NOT_THIS_PROTOCOL
+from redkeep.model.doctor.checkup import NOT_THIS_PROTOCOL
 from redkeep.model.values import Value
 from redkeep.wire.tls import over_tls
 

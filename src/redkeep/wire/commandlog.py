@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from redkeep.messages import tr
-from redkeep.model.commands import command_categories
-from redkeep.model.nodedetails import SlowCommand
-from redkeep.model.usage import OWN_NAME, Connection, counter
+from redkeep.model.doctor.nodedetails import SlowCommand
+from redkeep.model.doctor.usage import OWN_NAME, Connection, counter
+from redkeep.model.engine.commands import command_categories
 from redkeep.wire import replies
 
 SLOWLOG = ("SLOWLOG", "GET", "128")

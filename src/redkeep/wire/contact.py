@@ -16,7 +16,7 @@ from typing import Any
 
 from redkeep.errors import HostError, NodeUnreachable, NotForwarded, RedkeepError, ReplyError, SocketDenied
 from redkeep.messages import tr
-from redkeep.model.checkup import SILENT, STOPS_ANSWERING, TOO_MANY_CLIENTS, Certificate, Visit
+from redkeep.model.doctor.checkup import SILENT, STOPS_ANSWERING, TOO_MANY_CLIENTS, Certificate, Visit
 from redkeep.model.values import Value
 from redkeep.wire import replies
 from redkeep.wire.client import NO_ANSWER, NO_LISTENER, NO_PASSWORD_REPLIES, Client, Login, Opener

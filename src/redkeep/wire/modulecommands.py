@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from redkeep.model.modules import (
+from redkeep.model.modules.installed import (
     ADMINISTERS,
     CLAIMS_WRITES,
     COMMAND,
@@ -34,7 +34,7 @@ _WITH_MORE_KEYS = frozenset(("json.mget", "cms.merge", "tdigest.merge", "ts.crea
 
 
 async def module_commands(client: Client, modules: Sequence[str]) -> tuple[dict[str, str], ...]:
-    """Returns command -> its traits (``model/modules.py``) for each module. Raises ``WireError``."""
+    """Returns command -> its traits (``model/modules/installed.py``) for each module. Raises ``WireError``."""
     lists = await client.all([("COMMAND", "LIST", "FILTERBY", "MODULE", name) for name in modules])
     # Without any name, COMMAND INFO describes all commands.
     answers = await client.all(

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import suppress
 
 from redkeep.errors import ReplyError
-from redkeep.model.makersmodules import SEARCH
-from redkeep.model.modules import LoadedModule
+from redkeep.model.modules.installed import LoadedModule
+from redkeep.model.modules.makersdata import SEARCH
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

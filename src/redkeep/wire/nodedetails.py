@@ -12,9 +12,8 @@ from functools import lru_cache
 from typing import Any
 
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
-from redkeep.model.checkup import number
-from redkeep.model.modules import LoadedModule
-from redkeep.model.nodedetails import (
+from redkeep.model.doctor.checkup import number
+from redkeep.model.doctor.nodedetails import (
     FLUSH,
     AclLogEntry,
     Details,
@@ -23,8 +22,9 @@ from redkeep.model.nodedetails import (
     SlotOwner,
     SlowCommand,
 )
+from redkeep.model.doctor.usage import OWN_NAME
+from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.topology import Address, ClusterView, NodeView
-from redkeep.model.usage import OWN_NAME
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 from redkeep.wire.commandlog import CLIENT_LIST, SLOWLOG, connections, is_own, logged_commands, without_port

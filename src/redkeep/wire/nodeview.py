@@ -10,8 +10,8 @@ from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
 from redkeep.messages import tr
-from redkeep.model.copies import find_description, was_never_linked
-from redkeep.model.engine import Engine
+from redkeep.model.copies.comparison import find_description, was_never_linked
+from redkeep.model.engine.versions import Engine
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.wire import replies
 from redkeep.wire.client import Client

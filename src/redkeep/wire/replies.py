@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import Any
 
 from redkeep.errors import ReplyError
-from redkeep.model.modules import BUILT_IN, LoadedModule
+from redkeep.model.modules.installed import BUILT_IN, LoadedModule
 from redkeep.model.slots import SlotRange
 from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLine, SentinelEntry, SentinelPeer
 

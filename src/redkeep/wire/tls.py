@@ -9,7 +9,7 @@ from typing import Any
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
-from redkeep.model.pem import pem_text
+from redkeep.model.typed.pem import pem_text
 from redkeep.smallfiles import read_small
 
 _READ_BYTES = 1 << 16

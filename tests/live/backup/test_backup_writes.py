@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import redis
 
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from tests.live.backup.test_backup import Store, configure_backups, flip_bit, flush, run_backup_script, store
 from tests.live.servers import Binary, available, downloaded, until
 from tests.live.site import Site

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from redkeep.doctor.rules import run_rules
 from redkeep.model.advice import about
-from redkeep.model.checkup import Checkup
 from redkeep.model.deploymentfile.load import load
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import Finding
 
 _NOT_FOR_MANAGED = re.compile(r"redis-cli|REDISCLI_AUTH|\$\{?NEW|sed -i|>> \S+\.conf|TAKEOVER|ACL SETUSER")

@@ -19,7 +19,7 @@ import redis
 from redkeep.doctor.check import parse_targets, source_of_targets
 from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Finding
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from redkeep.observe.usage.readings import Meter
 from tests.live.doctor.advice import assert_sound_advice
 from tests.live.servers import Server

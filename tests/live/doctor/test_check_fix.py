@@ -17,7 +17,7 @@ from redkeep.doctor.repairs import HostRepair, Repair
 from redkeep.doctor.runrepairs import FixResult, fix
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval, Event, StepStarted
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.cli import Redkeep
 from tests.live.deployments import clustered, linked, replicated
 from tests.live.doctor.diagnosis import doctor

@@ -17,8 +17,8 @@ from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.runrepairs import RepairContext, repair
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.model.events import Event
-from redkeep.model.targets import Access
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import Access
 from tests.live.servers import Server, available, running
 
 pytestmark = pytest.mark.live

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from redkeep.doctor.rulehelpers.startfailures import start_failure
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.doctor.nodedetails import ServerLog
 from tests.live.servers import available, free_port, running
 
 pytestmark = [pytest.mark.live, pytest.mark.quick("valkey*")]

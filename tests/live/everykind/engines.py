@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from tests.everykind import Servers
 from tests.live.backup.test_backup import run_backup_script
 from tests.live.servers import Binary, downloaded, running, until

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.commands import command_categories
+from redkeep.model.engine.commands import command_categories
 from tests.everykind import NOT_USED, command_table, differences, read, session, write
 from tests.live.everykind.engines import BUILDS, REDIS_6_2, VALKEY, Build, server
 
@@ -20,7 +20,7 @@ def test_data_set_uses_every_write_command_and_encoding(build: Build, tmp_path: 
     writes = {name for name, writes in table.items() if writes}
     assert writes - used - set(NOT_USED) <= {"cluster|flushslot"}  # ``write`` runs that in a Cluster
     if build != REDIS_6_2:  # it lists no subcommands
-        assert set(table) == set(command_categories(build.binary.engine)), "update model/commands.txt"
+        assert set(table) == set(command_categories(build.binary.engine)), "update model/engine/commands.txt"
     for kind, at_least in {"string": 3, "set": 2, "zset": 2, "hash": 2}.items():
         assert sum(each == kind for each, _ in contents.encodings) >= at_least, contents.encodings
     stream = contents.keys[0, b"stream"]["value"]

@@ -11,7 +11,7 @@ from redkeep.keys.primaries import primaries_at_url
 from redkeep.migrate.copy.changes import MissedChanges
 from redkeep.migrate.copy.mirror import open_mirror
 from redkeep.model.events import ignore
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.everykind import command_table, commands, differences, read, session
 from tests.live.everykind.engines import BUILDS, Build, server
 

@@ -13,7 +13,7 @@ import pytest
 
 from redkeep.errors import CommandFailed
 from redkeep.hosts.local import LocalHost
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from tests.live.servers import until
 
 pytestmark = pytest.mark.live
@@ -195,9 +195,9 @@ def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
         if path.is_relative_to("/tmp") and path != Path("/tmp"):
             path.chmod(0o755)
     script = (
-        "import asyncio, os, pathlib, shutil; from redkeep.hosts.hostkeys import refuse\n"
+        "import asyncio, os, pathlib, shutil; from redkeep.hosts.ssh.hostkeys import refuse\n"
         "from redkeep.model.deploymentfile.load import load\n"
-        "from redkeep.hosts.sessions import connect; import redkeep.hosts.local\n"
+        "from redkeep.hosts.ssh.sessions import connect; import redkeep.hosts.local\n"
         "spec = load('mode: standalone\\nhosts: [local]\\n')\n"
         "async def main():\n"
         "    host = connect(spec, pathlib.Path('/nowhere'), refuse).hosts['local']\n"

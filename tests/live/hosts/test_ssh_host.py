@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import CommandFailed, HostError, HostUnreachable
-from redkeep.hosts.facts import FactsQuery, gather_facts
-from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.ssh import SshHost
+from redkeep.hosts.facts.host import FactsQuery, gather_facts
+from redkeep.hosts.ssh.host import SshHost
+from redkeep.hosts.ssh.hostkeys import HostKeys
 from redkeep.install import installers
-from redkeep.model.engine import EngineRequest
-from redkeep.model.files import RemoteFile
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.state import lock
 from redkeep.wire.client import Client
 from tests.live.servers import available, free_port, running
@@ -367,7 +367,7 @@ async def test_unknown_host_name_is_reported(operator: Operator) -> None:
 async def test_port_that_does_not_answer_is_reported(
     operator: Operator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redkeep.hosts.ssh.CONNECT_TIMEOUT", 0.3)
+    monkeypatch.setattr("redkeep.hosts.ssh.host.CONNECT_TIMEOUT", 0.3)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with operator.host(f"root@127.0.0.1:{silent.getsockname()[1]}") as host:
             with pytest.raises(HostUnreachable, match="did not answer"):

@@ -9,7 +9,7 @@ import pytest
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.install import installers
-from redkeep.model.engine import EngineRequest
+from redkeep.model.engine.versions import EngineRequest
 from tests.live.engine_help import facts_of
 
 pytestmark = pytest.mark.live

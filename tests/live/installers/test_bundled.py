@@ -20,7 +20,7 @@ from redkeep.install import condaforge, downloads, installers
 from redkeep.install.condaforge import xz
 from redkeep.install.installation import identify_server
 from redkeep.install.unpacking import is_whole, unpack
-from redkeep.model.engine import EngineRequest, Flavor
+from redkeep.model.engine.versions import EngineRequest, Flavor
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
 

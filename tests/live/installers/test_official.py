@@ -20,8 +20,8 @@ import redis
 from redkeep.errors import EngineError
 from redkeep.install import releases
 from redkeep.install.releases import find_release
-from redkeep.model.engine import EngineRequest
-from redkeep.model.engineverdict import judge
+from redkeep.model.engine.verdict import judge
+from redkeep.model.engine.versions import EngineRequest
 from tests.cli import Redkeep
 from tests.ports import free_block
 from tests.source_mirror import future_valkey, publish

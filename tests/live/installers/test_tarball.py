@@ -19,7 +19,7 @@ from redkeep.hostscripts import invocation
 from redkeep.install import installers
 from redkeep.install.archive import read_archive
 from redkeep.install.installation import install_folder
-from redkeep.model.engine import EngineRequest, Version
+from redkeep.model.engine.versions import EngineRequest, Version
 from redkeep.model.topology import HostFacts
 from tests.live.engine_help import facts_of, replace_tools
 from tests.live.server_sources import cache_folder, debian_redis, redislite

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from redis import ResponseError
 
-from redkeep.model.engine import Engine
+from redkeep.model.engine.versions import Engine
 from tests.cli import CliResult
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.migrate.test_migrate_versions import binary_of

@@ -17,7 +17,7 @@ from redis import Redis, RedisCluster, Sentinel
 from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.exceptions import ResponseError
 
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from tests.live.server_sources import redis_5
 from tests.live.servers import Binary, Server, available, downloaded, running, until
 from tests.live.site import Site, StoredRequests

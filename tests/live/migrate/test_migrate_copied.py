@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from redis import Redis, ResponseError
 
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.pki import Pki
 from tests.live.migrate.test_migrate import FUNCTION, migrate

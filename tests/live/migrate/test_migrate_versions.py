@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.engine import Capability, Engine, Version
+from redkeep.model.engine.versions import Capability, Engine, Version
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.migrate.test_migrate_copied import fill
 from tests.live.server_sources import redis_5

@@ -8,7 +8,7 @@ import pytest
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy
 from redkeep.keys.primaries import primaries_at_url
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.live.everykind.engines import REDIS
 from tests.live.migrate.managed import REPLICATION, Service, proxy
 from tests.live.servers import running

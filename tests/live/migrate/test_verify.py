@@ -16,7 +16,7 @@ import pytest
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.migrate.copy.verify import compare_live
 from redkeep.model.events import ignore
-from redkeep.model.targets import Access
+from redkeep.model.typed.targets import Access
 from tests.live.migrate.test_migrate_versions import binary_of
 from tests.live.servers import Binary, available, running, until
 

@@ -24,7 +24,7 @@ from urllib.request import HTTPCookieProcessor, HTTPSHandler, Request, build_ope
 import pytest
 from redis import RedisError
 
-from redkeep.watch import history
+from redkeep.watch.history import store as history
 from tests.killed import killed_after
 from tests.live.receiver import Receiver
 from tests.live.servers import until

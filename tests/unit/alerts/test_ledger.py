@@ -11,7 +11,7 @@ from redkeep.alerts.presence import left_to_watch, note_script
 from redkeep.alerts.settings import Node, Settings
 from redkeep.alerts.wording import wording
 from redkeep.model.troubles import ALERTS
-from redkeep.watch.texts import Texts
+from redkeep.watch.alerts.texts import Texts
 
 NODES = tuple(Node(f"{host}:{port}", port == 6379, host, port) for host in "abc" for port in (6379, 26379))
 SETTINGS = Settings("shop", "id", "c", NODES)

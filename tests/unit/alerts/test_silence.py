@@ -5,7 +5,7 @@ from tests.unit.alerts.test_ledger import A_OFF, Host
 from tests.unit.model.test_pause import file_with, unix
 
 from redkeep.alerts.ledger import Ledger
-from redkeep.planning.alertstatus import AlertStatus, pause_notes
+from redkeep.planning.health.alertstatus import AlertStatus, pause_notes
 
 FULL = "disk-full c 1000 100000000"
 LOSS = "missing-writes c:6379/1 former-primary 1700000000 1700000009"

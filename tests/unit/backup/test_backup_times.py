@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import HostError
-from redkeep.model.checkup import BackupTimes
+from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.planning.health.backups import backup_conditions
 from redkeep.run.health import backuptimes
 from redkeep.state.secrets.passwords import BACKUP

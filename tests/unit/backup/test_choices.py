@@ -15,7 +15,7 @@ from redkeep.backup.chains import flushes_in, last_restorable_second, parse_chai
 from redkeep.backup.choosing import choose, find_backup
 from redkeep.backup.owners import Catalog, Owner
 from redkeep.errors import RedkeepError
-from redkeep.model.copies import Copy
+from redkeep.model.copies.comparison import Copy
 from redkeep.model.slots import SlotRange
 from redkeep.usecases.newerstore import newer_in_store
 

@@ -10,7 +10,7 @@ from redkeep.backup import download
 from redkeep.backup.backups import Chain
 from redkeep.errors import RedkeepError
 from redkeep.model.events import ignore
-from redkeep.model.sizes import iso_time
+from redkeep.model.typed.sizes import iso_time
 
 FIRST, SECOND = f"#TS:{NOW}\r\n{SET}", f"#TS:{NOW + 5}\r\n{SET}"
 DAMAGED = SECOND.replace("$3", "?3")

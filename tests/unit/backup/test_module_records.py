@@ -11,7 +11,7 @@ from redkeep.backup.modules import require_names
 from redkeep.errors import DamagedRecord, NewerRecord, RefusedError
 from redkeep.hostscripts import script
 from redkeep.keys.moduledata import traces_in_files
-from redkeep.model.modules import BUILT_IN, LoadedModule
+from redkeep.model.modules.installed import BUILT_IN, LoadedModule
 
 ID = "20261224-140305"
 RECEIPT = {"id": ID, "name": "a-6379", "kind": "now", "slots": "all", "time": "2026-12-24T14:03:05Z"}

@@ -12,9 +12,9 @@ from redkeep.backup import absenthosts
 from redkeep.backup.restore import finish
 from redkeep.backup.restore.fill import shape
 from redkeep.errors import RefusedError
-from redkeep.model.lockholder import job_line
+from redkeep.model.state.lockholder import job_line
+from redkeep.planning.backup.restore import facts_of, is_filled, lacks_stage
 from redkeep.planning.hostfiles.acl import CLOSED, CLOSED_MARK
-from redkeep.planning.restore import facts_of, is_filled, lacks_stage
 
 
 def closed(*servers, by=CLOSED):

@@ -9,11 +9,11 @@ from redkeep.backup.sftp import installing
 from redkeep.backup.sftp.trial import Trial
 from redkeep.backup.store import remotes
 from redkeep.errors import SpecError
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.deploymentfile.hosts import HostSpec
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.sections import BackupSpec
-from redkeep.model.sftpaddress import SftpAddress
-from redkeep.planning.verificationtraffic import store_needs
+from redkeep.planning.backup.verificationtraffic import store_needs
 
 EOF_ERROR = "2027/01/05 20:00:00 Failed to create file system: couldn't initialise SFTP: unexpected EOF\n"
 

@@ -24,10 +24,10 @@ from redkeep.messages.recognition import recognized
 from redkeep.messages.text import advised, commands_of
 from redkeep.messages.translation import translated
 from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, WITHOUT_FILE, Run, Subject, again
+from redkeep.model.failover.remedy import Remedy
 from redkeep.model.finding import Command, Finding, fix_lines
 from redkeep.model.health import Advice
-from redkeep.model.remedy import Remedy
-from redkeep.model.work import RestoreRequest
+from redkeep.model.state.requests import RestoreRequest
 from redkeep.run.door import partner_texts
 from redkeep.run.health.postponed import Postponing
 from redkeep.run.jobs.records import error_as_json, error_from_json

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from redkeep.cli.commands.log import _text
-from redkeep.model.serverlog import LogEvent
+from redkeep.model.logs.serverlog import LogEvent
 from redkeep.usecases.log import Timeline
 
 

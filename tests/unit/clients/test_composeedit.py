@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from redkeep.clients.composeedit import edit_lines, users_of
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
 
 
 def container(service, environment=(), image="app", **more):

@@ -17,7 +17,7 @@ from redkeep.clients.settings import ConnectionDetails, quoted, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError
 from redkeep.messages.translation import translated
-from redkeep.model.timing import timing_of
+from redkeep.model.failover.timing import timing_of
 from redkeep.model.topology import Address
 from redkeep.templating import templates
 

@@ -12,7 +12,7 @@ from redkeep.doctor.rulehelpers.commands import largest_files
 from redkeep.doctor.rules.crashes import _crash_fix
 from redkeep.doctor.rules.endpoint import endpoint_down
 from redkeep.model.health import Condition, Health
-from redkeep.model.serverlog import LogEvent
+from redkeep.model.logs.serverlog import LogEvent
 from redkeep.run.health.causes import by_cause
 
 

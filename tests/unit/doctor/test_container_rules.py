@@ -10,12 +10,12 @@ from redkeep.doctor.rulehelpers.containerfixes import lasting_change, where_data
 from redkeep.doctor.rulehelpers.usagetexts import keys_command
 from redkeep.doctor.rules import run_rules
 from redkeep.errors import UsageError
-from redkeep.hosts.containersettings import start_settings
-from redkeep.model.checkup import HostView, Visit
-from redkeep.model.container import ContainerAddress, ContainerName
-from redkeep.model.process import ProcessFacts
-from redkeep.model.targets import parse_target
+from redkeep.hosts.containers.settings import start_settings
+from redkeep.model.containers.container import ContainerAddress, ContainerName
+from redkeep.model.doctor.checkup import HostView, Visit
+from redkeep.model.engine.process import ProcessFacts
 from redkeep.model.topology import Unreachable
+from redkeep.model.typed.targets import parse_target
 
 CONFIG = {"dir": "/data", "dbfilename": "dump.rdb", "appendonly": "no", "save": "3600 1 300 100 60 10000"}
 VOLUME = ("volume", "/var/lib/docker/volumes/data/_data", "/data", "data")

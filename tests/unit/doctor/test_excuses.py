@@ -12,7 +12,7 @@ from tests.unit.planning.test_survival import spec_of
 from redkeep.cli.checkreport import _verdict
 from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, Origin, Vantage, Visit
+from redkeep.model.doctor.checkup import Checkup, Origin, Vantage, Visit
 from redkeep.model.finding import Report
 from redkeep.model.topology import Address
 from redkeep.usecases.release import ended_services

@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 import pytest
 
 from redkeep.doctor.rules.load import server_busy
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.engine import Engine
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.usage import HostPressure, Usage
+from redkeep.model.engine.versions import Engine
 from redkeep.model.topology import Address, NodeView, Unreachable
-from redkeep.model.usage import HostPressure, Usage
 from redkeep.observe.usage.bottlenecks import expensive_command
 
 

@@ -10,7 +10,7 @@ from tests.unit.doctor.test_rules import checkup, node, spec
 from redkeep.cli.checkreport import checked_text
 from redkeep.doctor.rulehelpers.causes import _EFFECTS, _GLOBAL_EFFECTS, with_causes
 from redkeep.doctor.rules import CheckResult, run_rules
-from redkeep.model.checkup import Visit
+from redkeep.model.doctor.checkup import Visit
 from redkeep.model.finding import Finding, Report
 from redkeep.model.health import Condition, Health
 from redkeep.model.topology import Unreachable

@@ -13,11 +13,11 @@ from redkeep.doctor.repairs import Repair, RepairInput, Secret, host_repairs, re
 from redkeep.doctor.repairs.conditions import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, HostView, Node, Visit
-from redkeep.model.engine import Engine, Version
+from redkeep.model.doctor.checkup import Checkup, HostView, Node, Visit
+from redkeep.model.doctor.nodedetails import Details
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.finding import Finding
-from redkeep.model.nodedetails import Details
-from redkeep.model.process import ProcessFacts
 from redkeep.model.slots import SlotRange
 from redkeep.model.topology import (
     Address,

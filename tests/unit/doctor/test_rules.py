@@ -12,12 +12,12 @@ import pytest
 from redkeep.doctor.registry import Rule
 from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rules import RULES, FindingDraft, run_rules
-from redkeep.model.checkup import Checkup, HostView, Node, Visit
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
-from redkeep.model.nodedetails import Details, ServerLog
-from redkeep.model.process import ProcessFacts
+from redkeep.model.doctor.checkup import Checkup, HostView, Node, Visit
+from redkeep.model.doctor.nodedetails import Details, ServerLog
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import (
     Address,
     ClusterNode,

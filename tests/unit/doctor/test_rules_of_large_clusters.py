@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 import pytest
 
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.engine import Engine, Version
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.finding import Finding
 from redkeep.model.slots import SlotRange, even_shares
 from redkeep.model.topology import Address, ClusterNode, ClusterView, NodeView

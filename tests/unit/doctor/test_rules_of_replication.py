@@ -9,9 +9,9 @@ import pytest
 
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, why_login_refused
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.engine import Engine, Version
-from redkeep.model.nodedetails import Details
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.nodedetails import Details
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import Address, NodeView, ReplicaLine
 from redkeep.observe.replicationrate import write_rate
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
-from redkeep.model.checkup import Node
-from redkeep.model.engine import Engine, Version
-from redkeep.model.process import ProcessFacts
+from redkeep.model.doctor.checkup import Node
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import Address, NodeView
 
 

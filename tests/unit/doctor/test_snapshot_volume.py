@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.unit.doctor.test_rules import checkup, node, severity_by_rule
 
-from redkeep.model.usage import Usage
+from redkeep.model.doctor.usage import Usage
 
 NOW = 1_767_225_600
 REWRITES = {"aof_enabled": 1, "aof_rewrites": 60, "cmdstat_bgrewriteaof": "calls=60"}

@@ -8,7 +8,7 @@ import pytest
 
 from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.doctor.nodedetails import ServerLog
 from redkeep.observe.hostfacts import units_by_port
 
 

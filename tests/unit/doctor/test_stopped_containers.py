@@ -4,7 +4,7 @@ import pytest
 from tests.unit.containers import BITNAMI, COMPOSE, OFFICIAL, inspected, with_files
 
 from redkeep.doctor.rulehelpers.startfailures import start_failure
-from redkeep.hosts.containers import log_with_settings, parse
+from redkeep.hosts.containers.stopped import log_with_settings, parse
 
 START, STARTED = "1970-01-01T00:01:40.5Z", 100
 SERVER = f"{OFFICIAL} redis-server"

@@ -9,7 +9,7 @@ from tests.unit.doctor.test_rules import checkup, node, spec
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.logins import refused_sentinels
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Visit
+from redkeep.model.doctor.checkup import Visit
 from redkeep.model.topology import SentinelEntry, Unreachable
 
 

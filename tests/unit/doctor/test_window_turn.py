@@ -6,7 +6,7 @@ import pytest
 from tests.unit.doctor.test_rules import OPEN_PORT, checkup, node, spec
 
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Visit
+from redkeep.model.doctor.checkup import Visit
 from redkeep.model.health import Condition, Health
 from redkeep.model.topology import Address, Unreachable
 

@@ -7,8 +7,8 @@ from tests.unit.planning.test_survival import sentinel, server, spec_of
 
 from redkeep.drill.targeting import parse_groups
 from redkeep.errors import UsageError
-from redkeep.planning.placing.placement import Placement
-from redkeep.planning.placing.survival import after_loss
+from redkeep.planning.failover.survival import after_loss
+from redkeep.planning.placement.assignment import Placement
 
 HOSTS = ("h0", "h1", "h2", "h3")
 

@@ -3,9 +3,9 @@
 import pytest
 from tests.unit.containers import BITNAMI, OFFICIAL, container, with_files
 
-from redkeep.hosts.containerlogins import container_logins, server_options
-from redkeep.hosts.containersettings import start_settings
-from redkeep.model.container import ContainerAddress, ContainerName, behind
+from redkeep.hosts.containers.logins import container_logins, server_options
+from redkeep.hosts.containers.settings import start_settings
+from redkeep.model.containers.container import ContainerAddress, ContainerName, behind
 from redkeep.model.topology import Address
 
 CONF = "/usr/local/etc/redis/redis.conf"

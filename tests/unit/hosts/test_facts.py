@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.errors import HostError
-from redkeep.hosts.facts import KERNEL, FactsQuery, parse
+from redkeep.hosts.facts.host import KERNEL, FactsQuery, parse
 from redkeep.model.topology import HostFacts, Listener
 
 DEBIAN = r"""@os

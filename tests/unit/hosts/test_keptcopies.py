@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.facts import FactsQuery, parse
-from redkeep.hosts.keptcopies import kept_query, parse_kept
+from redkeep.hosts.facts.host import FactsQuery, parse
+from redkeep.hosts.facts.keptcopies import kept_query, parse_kept
 from redkeep.model.advice import about
-from redkeep.model.descent import Position
-from redkeep.model.kept import KeptCopy, with_valid_forks
-from redkeep.model.lossnotices import loss_notices
+from redkeep.model.copies.descent import Position
+from redkeep.model.copies.kept import KeptCopy, with_valid_forks
+from redkeep.model.copies.lossnotices import loss_notices
 
 RECORD = (
     "format=1\nreason=former-primary\nfrom=1772331300\nuntil=1772331345\nexpires=1772936145\nfiles=kept\n"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.processes import ServerProcess, parse, parse_time_span, script
-from redkeep.model.process import Disk, Package, ProcessFacts
+from redkeep.hosts.facts.processes import ServerProcess, parse, parse_time_span, script
+from redkeep.model.engine.process import Disk, Package, ProcessFacts
 
 DEBIAN = r"""@processes
 /proc/51/limits:Max open files            65535                65535                files

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.sshconfig import Destination, resolve
+from redkeep.hosts.ssh.config import Destination, resolve
 
 
 @pytest.fixture(params=["openssh", "library"])

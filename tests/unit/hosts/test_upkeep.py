@@ -4,7 +4,7 @@ import json
 
 from tests.unit.hostscripts.gateworld import table
 
-from redkeep.hosts.upkeep import parse_upkeep
+from redkeep.hosts.facts.upkeep import parse_upkeep
 
 USUAL = "LoadState=loaded ActiveState=active SubState=running Type=simple Restart=no Result=success"
 PACKAGED, OWN = "FragmentPath=/usr/lib/systemd/system/x", "FragmentPath=/etc/systemd/system/x"

@@ -7,9 +7,9 @@ import pytest
 from tests.bash import call
 from tests.unit.test_three_judges import FACTS, assert_agreement, status_and_check
 
-from redkeep.model.programs import parse_programs
+from redkeep.model.memory.otherprograms import parse_programs
 from redkeep.model.troubles import shell_limits
-from redkeep.planning.budget import shell_sizes
+from redkeep.planning.memory.budget import shell_sizes
 
 SERVER, BACKUP = "redkeep-shop-6379.service", "redkeep-shop-backup.service"
 SYSTEM = [("systemd", 15, "init.scope"), ("redis-server", 352, SERVER)]

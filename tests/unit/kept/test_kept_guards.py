@@ -15,10 +15,10 @@ from redkeep.cli import keptreport
 from redkeep.errors import HostUnreachable, RefusedError, UsageError
 from redkeep.kept import afterdrill, records, recovery, waiting, writeback
 from redkeep.keys.comparing import Difference
-from redkeep.model.descent import Position
+from redkeep.model.copies.descent import Position
+from redkeep.model.copies.kept import KeptCopy, possible_losses, with_missed_restores, with_valid_forks
+from redkeep.model.copies.lossnotices import loss_notices
 from redkeep.model.events import ignore
-from redkeep.model.kept import KeptCopy, possible_losses, with_missed_restores, with_valid_forks
-from redkeep.model.lossnotices import loss_notices
 from redkeep.model.topology import Unreachable
 
 FILE = Path("redkeep.yaml")

@@ -11,9 +11,9 @@ from redkeep.errors import EngineError, RefusedError
 from redkeep.migrate.checks import requirements
 from redkeep.migrate.result import MigrationResult
 from redkeep.migrate.steps import follow, oldfiles, swap
-from redkeep.planning.migration.facts import Facts
-from redkeep.planning.migration.next import Request, next_step
-from redkeep.planning.migration.record import Migration
+from redkeep.planning.migrate.facts import Facts
+from redkeep.planning.migrate.next import Request, next_step
+from redkeep.planning.migrate.record import Migration
 
 MIGRATION = Migration("redis://old:6379", "a:1")
 

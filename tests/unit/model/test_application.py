@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from redkeep.errors import SpecError, UsageError
-from redkeep.model.commands import allowed_commands
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.commands import allowed_commands
+from redkeep.model.engine.versions import Engine, Version
 
 REDIS_62, REDIS_70 = Engine("redis", Version(6, 2, 14)), Engine("redis", Version(7, 0, 15))
 VALKEY_91 = Engine("valkey", Version(9, 1, 2))

@@ -3,7 +3,7 @@
 import pytest
 from tests.bash import call
 
-from redkeep.model.dataage import parse_heard
+from redkeep.model.copies.dataage import parse_heard
 
 OLD, NEW = "a" * 40, "b" * 40
 MARKS = f"{NEW},900,1180 {NEW},500,1120 {OLD},300,1060 {OLD},100,1000"

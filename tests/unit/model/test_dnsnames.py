@@ -6,7 +6,7 @@ from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.edit import compare
 from redkeep.model.deploymentfile.keyvalues import key_values, spec_of
 from redkeep.model.deploymentfile.load import load
-from redkeep.planning.dnsnames import applied_names, lost_names, names_for_clients
+from redkeep.planning.network.dnsnames import applied_names, lost_names, names_for_clients
 
 
 def spec(keys):

@@ -6,14 +6,14 @@ from datetime import date
 
 import pytest
 
-from redkeep.model.endoflife import (
+from redkeep.model.engine.endoflife import (
     VULNERABILITIES,
     distribution_end_of_life,
     engine_end_of_life,
     is_distro_package,
 )
-from redkeep.model.engine import Engine, Flavor, Version
-from redkeep.model.process import Package
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.versions import Engine, Flavor, Version
 
 
 def engine(flavor: Flavor, text: str) -> Engine:

@@ -16,10 +16,10 @@ from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.install import choice, installers
 from redkeep.install.installation import Forecast
-from redkeep.model.checkup import HostView
-from redkeep.model.endoflife import VULNERABILITIES, is_distro_package
-from redkeep.model.engine import EngineRequest, Installed
-from redkeep.model.process import Package, ProcessFacts
+from redkeep.model.doctor.checkup import HostView
+from redkeep.model.engine.endoflife import VULNERABILITIES, is_distro_package
+from redkeep.model.engine.process import Package, ProcessFacts
+from redkeep.model.engine.versions import EngineRequest, Installed
 from redkeep.usecases.apply.engine import flaw_findings
 
 ENGINES = (

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.failovers import _of_shard
-from redkeep.model.serverlog import server_events
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.failover.pastfailovers import _of_shard
+from redkeep.model.logs.serverlog import server_events
 from redkeep.model.topology import Address, Unreachable
 
 from .test_serverlog import log, run

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from redkeep.model.keytally import Tally
+from redkeep.model.keys.tally import Tally
 
 rng = random.Random(1)
 

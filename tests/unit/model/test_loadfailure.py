@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from redkeep.model.damagedcommand import judged_failure
-from redkeep.model.loadfailure import LoadFailure, load_failure
-from redkeep.model.modules import WRITES
+from redkeep.model.datafiles.damagedcommand import judged_failure
+from redkeep.model.datafiles.loadfailure import LoadFailure, load_failure
+from redkeep.model.modules.installed import WRITES
 
 BAD_FORMAT = "Bad file format reading the append only file appendonly.aof.1.incr.aof"
 

@@ -3,11 +3,11 @@
 import pytest
 
 from redkeep.errors import SpecError
+from redkeep.model.datafiles.loadfailure import load_failure
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.keyvalues import key_values, spec_of
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.loadfailure import load_failure
-from redkeep.model.modules import Module
+from redkeep.model.modules.installed import Module
 
 
 def spec(text, mode="sentinel"):

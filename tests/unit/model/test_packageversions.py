@@ -6,7 +6,7 @@ from itertools import combinations, pairwise
 
 import pytest
 
-from redkeep.model.packageversions import is_newer, newest_fix
+from redkeep.model.updates.packageversions import is_newer, newest_fix
 
 VERSIONS = [
     *(

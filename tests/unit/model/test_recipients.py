@@ -11,7 +11,7 @@ from redkeep.model.deploymentfile.digest import unrecorded
 from redkeep.model.deploymentfile.keypaths import path_of
 from redkeep.model.deploymentfile.keyvalues import key_values
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.recipients import apprise_url, own_webhook
+from redkeep.model.typed.recipients import apprise_url, own_webhook
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of Apprise's own imports
 FILE = "mode: standalone\nhosts: [local]\nalerts: "

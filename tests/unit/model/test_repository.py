@@ -12,10 +12,10 @@ from redkeep.hostscripts import script
 from redkeep.install.apt import Apt
 from redkeep.install.dnf import Dnf
 from redkeep.install.packagequery import installation_error
-from redkeep.model import pgpkey
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.engine import EngineRequest
-from redkeep.planning.enginerecord import EngineRecord, completed
+from redkeep.model.engine import pgpkey
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.planning.engine.record import EngineRecord, completed
 
 #: The sample key of RFC 9580, appendix A.1, and its fingerprint.
 PACKETS = base64.b64encode(

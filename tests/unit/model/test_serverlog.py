@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.model.serverlog import DEATHS, server_events, unit_events
-from redkeep.model.timeline import merged
+from redkeep.model.logs.serverlog import DEATHS, server_events, unit_events
+from redkeep.model.logs.timeline import merged
 
 
 def log(*lines):

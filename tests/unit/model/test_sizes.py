@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redkeep.model.sizes import format_size, parse_size
+from redkeep.model.typed.sizes import format_size, parse_size
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,10 @@
 import pytest
 
 from redkeep.errors import UsageError
-from redkeep.hosts.socketaccess import parse
+from redkeep.hosts.facts.socketaccess import parse
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.process import SocketAccess
-from redkeep.model.targets import parse_target
+from redkeep.model.engine.process import SocketAccess
+from redkeep.model.typed.targets import parse_target
 from redkeep.planning.hostfiles.unixsocket import requested_mode
 
 

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.errors import UsageError
-from redkeep.model.targets import Target, parse_target
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import Target, parse_target
 
 
 @pytest.mark.parametrize(

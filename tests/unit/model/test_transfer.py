@@ -1,6 +1,6 @@
 """Amount, rate and remaining time of a transfer."""
 
-from redkeep.model.transfer import RateMeter, Transfer
+from redkeep.model.network.transfer import RateMeter, Transfer
 
 MB = 2**20
 

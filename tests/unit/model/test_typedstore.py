@@ -2,8 +2,8 @@
 
 import pytest
 
+from redkeep.model.backup.typedstore import backup_location
 from redkeep.model.deploymentfile.problems import BadValue
-from redkeep.model.typedstore import backup_location
 
 R2 = "0123456789abcdef" * 2 + ".r2.cloudflarestorage.com"
 #: answers, separated by "|" -> backup.to, without s3:https://

@@ -14,9 +14,9 @@ from tests.rescue.olddisk import put
 
 from redkeep.backup.typedtime import parse_time
 from redkeep.cli.inputs import read_password
-from redkeep.model.sizes import parse_duration
-from redkeep.model.targets import parse_target
-from redkeep.model.typedtext import NotText, decode
+from redkeep.model.typed.sizes import parse_duration
+from redkeep.model.typed.targets import parse_target
+from redkeep.model.typed.text import NotText, decode
 from redkeep.sizing.shapes import parse, parse_count
 from redkeep.wire.tls import load_certificate, tls_context
 

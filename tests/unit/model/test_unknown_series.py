@@ -7,7 +7,7 @@ from tests.unit.doctor.test_rules import checkup, node, spec
 
 from redkeep.doctor.rules.versions import versions_mixed
 from redkeep.keys.writing import payload_for
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 
 
 def engine(name: str) -> Engine:

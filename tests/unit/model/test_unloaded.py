@@ -4,8 +4,8 @@ from types import SimpleNamespace as Stub
 
 from tests.unit.hostscripts.gateworld import table
 
-from redkeep.model.process import DataFile, DataFolder, ProcessFacts
-from redkeep.model.unloaded import unloaded_files
+from redkeep.model.datafiles.unloadedkeys import unloaded_files
+from redkeep.model.engine.process import DataFile, DataFolder, ProcessFacts
 
 
 def file(name, changed, keys, size=None, **fields):

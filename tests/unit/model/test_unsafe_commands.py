@@ -2,9 +2,9 @@
 
 import pytest
 
-from redkeep.model.commands import allowed_commands
 from redkeep.model.deploymentfile.accounts import Account
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.commands import allowed_commands
+from redkeep.model.engine.versions import Engine, Version
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import pytest
 
 from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.timezones import rule_of, zone_of
-from redkeep.model.window import Window
+from redkeep.model.typed.timezones import rule_of, zone_of
+from redkeep.model.window.hours import Window
 
 SUNDAY = "Sun 03:00-05:00 +08:00"
 FILE = "mode: sentinel\nhosts: [{name: a}, {name: b}, {name: c}]\n"

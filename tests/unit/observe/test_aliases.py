@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from tests.unit.doctor.test_repairs import checkup, node
 
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.topology import Address, ReplicaLine, SentinelEntry, SentinelPeer, Unreachable
 from redkeep.observe.aliases import listed_address, merge_aliases
 

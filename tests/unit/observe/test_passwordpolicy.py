@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.model.privateranges import is_loopback, is_public
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.observe.passwordpolicy import PasswordPolicy, Peer
 
 POLICY = PasswordPolicy(frozenset({"10.0.0.11", "203.0.113.11", "127.0.0.1", "fd00:1:2:3::11"}))

@@ -10,9 +10,9 @@ import pytest
 from redkeep.errors import HostUnreachable
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.result import Result
-from redkeep.model.checkup import Outcome
+from redkeep.model.doctor.checkup import Outcome
 from redkeep.observe.reachability import outcome, probe
-from redkeep.planning.placing.probes import HERE, Probe
+from redkeep.planning.network.probes import HERE, Probe
 
 REFUSED = "bash: connect: Connection refused bash: line 1: /dev/tcp/10.0.0.1/6379: Connection refused "
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from redkeep.errors import HostUnreachable, UsageError
-from redkeep.hosts.hostkeys import refuse
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.ssh.hostkeys import refuse
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
-from redkeep.planning.migration.facts import Facts, Found
-from redkeep.planning.migration.next import Ask, Do, Refuse, Request, next_step
-from redkeep.planning.migration.record import Migration
+from redkeep.planning.migrate.facts import Facts, Found
+from redkeep.planning.migrate.next import Ask, Do, Refuse, Request, next_step
+from redkeep.planning.migrate.record import Migration
 
 
 class World(NamedTuple):

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from unittest.mock import patch
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
 from redkeep.model.plan import Plan, Step
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges, to_ranges
 from redkeep.model.topology import (
@@ -41,7 +41,7 @@ from redkeep.planning.hostfiles.acl import Secrets
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.redisconf import creation_settings, sentinel_settings
 from redkeep.planning.observation import Credentials, Observation
-from redkeep.planning.placing.placement import Placement, host_of, place
+from redkeep.planning.placement.assignment import Placement, host_of, place
 from redkeep.planning.request import Request
 from redkeep.run.steps import ACTIONS
 

@@ -9,21 +9,21 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from unittest.mock import patch
 
+from redkeep.model.doctor.sentinelfile import saved_settings
 from redkeep.model.plan import Step
-from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.slots import SLOTS, in_ranges, to_ranges
 from redkeep.model.topology import Address, ClusterView, HostFacts, NodeView, ReplicaLine
 from redkeep.planning import planner
 from redkeep.planning.compose import ComposeInputs, compose
 from redkeep.planning.derive import State, derive
 from redkeep.planning.desired import Desired
+from redkeep.planning.failover.successor import successor_steps
 from redkeep.planning.identity import stored_membership
+from redkeep.planning.network.readdress import has_lost_its_bind, is_down, is_set_up
 from redkeep.planning.observation import Credentials
-from redkeep.planning.placing.placement import host_of, port_of
-from redkeep.planning.readdress import has_lost_its_bind, is_down, is_set_up
-from redkeep.planning.removal import check_leaving_nodes
-from redkeep.planning.replication import current_primary
-from redkeep.planning.successor import successor_steps
+from redkeep.planning.placement.assignment import host_of, port_of
+from redkeep.planning.placement.removal import check_leaving_nodes
+from redkeep.planning.replication.replicas import current_primary
 from redkeep.run.converge import ONE_BY_ONE
 
 from . import simulate

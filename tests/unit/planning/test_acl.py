@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from redkeep.model.deploymentfile.spec import Mode
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.planning.hostfiles.acl import (
     Secrets,
     acl_changes,

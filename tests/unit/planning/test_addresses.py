@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import HostFacts, Unreachable
-from redkeep.planning.placing.addresses import (
+from redkeep.planning.network.addresses import (
     AddressMode,
     AddressPlan,
     NetworkDecisions,

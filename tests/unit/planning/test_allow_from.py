@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 import pytest
 
 from redkeep.doctor.rulehelpers.admission import is_meant_to_fail
-from redkeep.model.checkup import Checkup, Origin, Vantage
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import Checkup, Origin, Vantage
 from redkeep.model.topology import Address
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.allowfrom import unusable_entries
+from redkeep.planning.firewall.allowfrom import unusable_entries
+from redkeep.planning.network.addresses import plan_addresses
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe, plan_of
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.planning.applicationchanges import application_changes
+from redkeep.planning.accounts.applicationchanges import application_changes
 from redkeep.planning.hostfiles.acl import digest
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}"} for i in range(1, 7)]

@@ -10,10 +10,10 @@ from tests.unit.planning.test_replication import setup_of
 
 from redkeep.model.health import Condition
 from redkeep.model.topology import BAR, SentinelPeer, Unreachable
-from redkeep.planning.awaiting import is_needlessly_barred
-from redkeep.planning.reconfigure import reconfigure_steps
-from redkeep.planning.recovery import promotions
-from redkeep.planning.switchover import setting_against_promotion
+from redkeep.planning.copies.awaiting import is_needlessly_barred
+from redkeep.planning.edits.reconfigure import reconfigure_steps
+from redkeep.planning.failover.recovery import promotions
+from redkeep.planning.failover.switchover import setting_against_promotion
 
 
 @cache

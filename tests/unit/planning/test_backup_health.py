@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from redkeep.model.checkup import BackupTimes
+from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.planning.health.backups import backup_conditions
 from redkeep.run.health.backuptimes import backup_times, stored_until
 

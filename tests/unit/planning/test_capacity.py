@@ -13,9 +13,9 @@ from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import to_ranges
 from redkeep.model.topology import NodeView, Observed
-from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.desired import Desired
-from redkeep.planning.reshard import SlotMove
+from redkeep.planning.memory.capacity import check_keys_fit, eviction_risk, memory_overflows
+from redkeep.planning.slots.reshard import SlotMove
 
 MIB = 1024**2
 

@@ -7,7 +7,7 @@ import pytest
 
 from redkeep.cli.problems import problem_forms
 from redkeep.model.advice import Run
-from redkeep.model.checkup import BackupTimes
+from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.health import (
     Advice,
     Condition,

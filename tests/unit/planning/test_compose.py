@@ -9,8 +9,8 @@ import pytest
 from tests.unit.planning.simulate import SECRETS, Setup, World, apply_all, bare, desired_of
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
-from redkeep.model.files import RemoteFile
+from redkeep.model.engine.versions import Engine, Version
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import Address
 from redkeep.planning.desired import Desired, DesiredNode
 

@@ -9,16 +9,16 @@ from tests.unit.planning.test_hostfirewall import COMMENT, OWN, UFW, firewalld
 from tests.unit.planning.test_resume import hosts
 
 from redkeep.errors import SpecError
-from redkeep.hosts.firewalls import parse_firewalls
-from redkeep.model.containers import parse_containers
+from redkeep.hosts.facts.firewalls import parse_firewalls
+from redkeep.model.containers.bridges import parse_containers
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.containers import blocked_networks
+from redkeep.planning.firewall.hostfirewall import ban_findings, firewall_changes
+from redkeep.planning.firewall.rules import host_openings
 from redkeep.planning.hostfiles.nftables import container_rules
-from redkeep.planning.hostfirewall import ban_findings, firewall_changes
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.firewall import host_openings
-from redkeep.planning.placing.placement import place
+from redkeep.planning.network.addresses import plan_addresses
+from redkeep.planning.placement.assignment import place
 
 ADDRESSES = [
     "2: eth0 inet 10.1.0.1/24",

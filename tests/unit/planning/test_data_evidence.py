@@ -7,24 +7,24 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, barred, entries, facts, folder, observed, unmounted, view
 
 from redkeep.errors import RefusedError
-from redkeep.model.datadisk import DataDir, DataPlace
-from redkeep.model.descent import Position, fork_of, holds_writes_after
+from redkeep.model.copies.descent import Position, fork_of, holds_writes_after
+from redkeep.model.datafiles.datadisk import DataDir, DataPlace
 from redkeep.model.topology import Listener
-from redkeep.planning.awaiting import current_wait
-from redkeep.planning.confirmed import confirmed_primaries
-from redkeep.planning.copies import best_replica
-from redkeep.planning.datadisk import check_data_disks
+from redkeep.planning.backup.refill import refill_steps
+from redkeep.planning.copies.awaiting import current_wait
+from redkeep.planning.copies.bestcopy import best_replica
+from redkeep.planning.datafiles.datadisk import check_data_disks
 from redkeep.planning.edits.heldback import until_restart, until_saved
+from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
+from redkeep.planning.failover.quorum import can_elect
+from redkeep.planning.failover.recovery import lacks_majority
+from redkeep.planning.failover.successor import successor_steps
+from redkeep.planning.failover.switchover import replica_to_promote
 from redkeep.planning.growth.tocluster import _role_steps
+from redkeep.planning.network.readdress import primary_by_roles
 from redkeep.planning.provision import has_lost_its_files, has_no_data
-from redkeep.planning.quorum import can_elect
-from redkeep.planning.readdress import primary_by_roles
-from redkeep.planning.recovery import lacks_majority
-from redkeep.planning.refill import refill_steps
-from redkeep.planning.replication import current_primary, replication_steps
-from redkeep.planning.rollingrestart import rolling_restart
-from redkeep.planning.successor import successor_steps
-from redkeep.planning.switchover import replica_to_promote
+from redkeep.planning.replication.replicas import current_primary, replication_steps
+from redkeep.planning.restarts.rolling import rolling_restart
 
 ROW = ("text", "changes", "expected")
 LEFT_OUT = observed(left_out=frozenset({"h3"}))

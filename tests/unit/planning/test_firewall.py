@@ -14,16 +14,16 @@ from hypothesis import strategies as st
 
 from redkeep.model.deploymentfile.hosts import merge_cidrs
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.firewall import (
+from redkeep.model.engine.versions import Engine, Version
+from redkeep.planning.firewall.rules import (
     InboundRule,
     host_openings,
     nftables_rules,
     open_ports_warning,
     security_group_rules,
 )
-from redkeep.planning.placing.placement import place
+from redkeep.planning.network.addresses import plan_addresses
+from redkeep.planning.placement.assignment import place
 
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(8, 1, 1))

@@ -5,9 +5,9 @@ from itertools import product
 import pytest
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.planning.placing.membership import ObservedRole, StoredMembership, plan_membership
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.survival import placement_risk
+from redkeep.planning.failover.survival import placement_risk
+from redkeep.planning.placement.assignment import place
+from redkeep.planning.placement.membership import ObservedRole, StoredMembership, plan_membership
 
 
 def spec_of(hosts=3, **keys):

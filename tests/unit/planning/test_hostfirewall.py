@@ -11,11 +11,11 @@ import pytest
 from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe
 from tests.unit.planning.test_resume import hosts
 
-from redkeep.hosts.firewalls import OwnRules, parse_firewalls
+from redkeep.hosts.facts.firewalls import OwnRules, parse_firewalls
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.planning.hostfirewall import ban_findings, firewall_steps
-from redkeep.planning.placing.cloudcommands import cloud_commands
-from redkeep.planning.placing.firewall import InboundRule
+from redkeep.planning.firewall.cloudcommands import cloud_commands
+from redkeep.planning.firewall.hostfirewall import ban_findings, firewall_steps
+from redkeep.planning.firewall.rules import InboundRule
 
 OWN = OwnRules("redkeep-main", "REDKEEP-OPEN-1", "ports.service")
 COMMENT = f"comment={OWN.comment.encode().hex()}"

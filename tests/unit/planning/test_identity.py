@@ -13,6 +13,7 @@ from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, obs
 from redkeep.errors import DamagedRecord, RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import HostFacts, Observed, Unreachable
+from redkeep.planning.failover.survival import placement_risk
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.hostfiles.layout import service_user
 from redkeep.planning.identity import (
@@ -23,10 +24,9 @@ from redkeep.planning.identity import (
     returned_hosts,
     stored_membership,
 )
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.membership import Membership, StoredMembership, plan_membership
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.survival import placement_risk
+from redkeep.planning.network.addresses import plan_addresses
+from redkeep.planning.placement.assignment import place
+from redkeep.planning.placement.membership import Membership, StoredMembership, plan_membership
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in range(1, 5)]
 

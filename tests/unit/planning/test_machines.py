@@ -10,9 +10,9 @@ from tests.sweep.machines.cases import EVENTS, MODES, Case, all_cases
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning import planner
-from redkeep.planning.copies import best_replica
-from redkeep.planning.placing.placement import host_of
-from redkeep.planning.recovery import promotions
+from redkeep.planning.copies.bestcopy import best_replica
+from redkeep.planning.failover.recovery import promotions
+from redkeep.planning.placement.assignment import host_of
 from redkeep.planning.request import Request
 
 from .simulate import Machine, Setup, bare

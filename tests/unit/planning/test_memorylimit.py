@@ -8,14 +8,14 @@ from tests.unit.doctor.test_rules import node
 from tests.unit.test_three_judges import FACTS
 
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.neighbours import parse_neighbours
-from redkeep.model.programs import Programs
+from redkeep.model.memory.otherdeployments import parse_neighbours
+from redkeep.model.memory.otherprograms import Programs
 from redkeep.model.topology import Observed
-from redkeep.planning.budget import auto_limit, host_needs
-from redkeep.planning.memorylimit import lower_limit, memory_limit, reserve_note
-from redkeep.planning.memoryreserve import reserve_record
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.preflight import memory_findings
+from redkeep.planning.memory.budget import auto_limit, host_needs
+from redkeep.planning.memory.maxmemory import lower_limit, memory_limit, reserve_note
+from redkeep.planning.memory.reserve import reserve_record
+from redkeep.planning.placement.assignment import place
+from redkeep.planning.placement.preflight import memory_findings
 
 
 def limit_mib(value, servers, memory, running=0, neighbours=()):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redkeep.planning.migration.identity import identity, sighting
+from redkeep.planning.migrate.identity import identity, sighting
 
 BEFORE = {"run_id": "a", "master_replid": "history", "config_file": "/etc/redis.conf"}
 RESTARTED = BEFORE | {"run_id": "b", "master_replid": "new", "uptime_in_seconds": "5"}

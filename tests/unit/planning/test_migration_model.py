@@ -12,10 +12,10 @@ from tests.unit.planning.migrationmodel import World, events, facts, mended, req
 import redkeep
 from redkeep.messages.text import commands_of
 from redkeep.migrate.command import ACTIONS
-from redkeep.planning.migration.facts import Found
-from redkeep.planning.migration.next import Goal, Request, Step, route, ways_out
-from redkeep.planning.migration.states import State, state_of
-from redkeep.planning.migration.texts import advice, status_of
+from redkeep.planning.migrate.facts import Found
+from redkeep.planning.migrate.next import Goal, Request, Step, route, ways_out
+from redkeep.planning.migrate.states import State, state_of
+from redkeep.planning.migrate.texts import advice, status_of
 
 pytestmark = pytest.mark.hosts
 
@@ -179,7 +179,7 @@ def test_only_the_planner_reads_the_phase():
     readers = {
         str(path.relative_to(source))
         for path in source.rglob("*.py")
-        if "phase" in (text := path.read_text()) and "igrat" in text and "planning/migration" not in str(path)
+        if "phase" in (text := path.read_text()) and "igrat" in text and "planning/migrate" not in str(path)
         for node in ast.walk(ast.parse(text))
         if (isinstance(node, ast.Attribute) and node.attr == "phase" and ast.unparse(node.value) != "result")
         or (isinstance(node, ast.Constant) and node.value == "phase")

@@ -7,10 +7,10 @@ import pytest
 from tests.unit.hostscripts.gateworld import NOW, description, table
 from tests.unit.world import World, observed, spec, view
 
-from redkeep.model.copies import Copy
+from redkeep.model.copies.comparison import Copy
 from redkeep.planning.health.replaced import replacement
-from redkeep.planning.migration.facts import can_partial_sync, newest_server
-from redkeep.planning.migration.latewrites import was_written
+from redkeep.planning.migrate.facts import can_partial_sync, newest_server
+from redkeep.planning.migrate.latewrites import was_written
 from redkeep.usecases import newerstore
 
 ALONE = view(0, replicas=())

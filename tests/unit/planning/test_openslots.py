@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from redkeep.model.slots import to_ranges
 from redkeep.model.topology import Address, ClusterNode, ClusterView
-from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
-from redkeep.planning.reshard import unsettled_slots
+from redkeep.planning.slots.openslots import SlotDecision, UndecidedSlot, decide_slots
+from redkeep.planning.slots.reshard import unsettled_slots
 
 SLOT = 7
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.planning.placing.placement import Placement, place, unused_hosts
+from redkeep.planning.placement.assignment import Placement, place, unused_hosts
 
 
 def spec_of(mode: str, zones: Sequence[str | None], **keys: Any) -> Spec:

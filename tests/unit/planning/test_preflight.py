@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 
 from redkeep.cli.output import bullets, wrapped_lines
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.finding import Finding
 from redkeep.model.topology import HostFacts, Listener, Unreachable
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.preflight import preflight
-from redkeep.planning.placing.probes import HERE, Probe, wanted_probes
+from redkeep.planning.network.addresses import plan_addresses
+from redkeep.planning.network.probes import HERE, Probe, wanted_probes
+from redkeep.planning.placement.assignment import place
+from redkeep.planning.placement.preflight import preflight
 
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(8, 1, 1))

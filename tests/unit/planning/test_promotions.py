@@ -15,16 +15,16 @@ from tests.unit.planning.test_replication import setup_of
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.model.topology import Address, ReplicaLine, SentinelPeer, Unreachable
-from redkeep.planning.copies import best_replica
-from redkeep.planning.differing import differing_replicas
-from redkeep.planning.readdress import primary_by_roles
-from redkeep.planning.recovery import failed_primary, intact_copy, promotions
-from redkeep.planning.refill import refills
-from redkeep.planning.removal import check_leaving_nodes
-from redkeep.planning.successor import successor_steps
-from redkeep.planning.switchover import replica_to_promote
+from redkeep.planning.backup.refill import refills
+from redkeep.planning.copies.bestcopy import best_replica
+from redkeep.planning.failover.recovery import failed_primary, intact_copy, promotions
+from redkeep.planning.failover.successor import successor_steps
+from redkeep.planning.failover.switchover import replica_to_promote
+from redkeep.planning.network.readdress import primary_by_roles
+from redkeep.planning.placement.removal import check_leaving_nodes
+from redkeep.planning.replication.differingkeys import differing_replicas
 from redkeep.run.steps import removal
-from redkeep.run.steps.failover import require_silence
+from redkeep.run.steps.failover.promote import require_silence
 from redkeep.usecases import promote
 from redkeep.usecases.promote import _require_best
 
@@ -159,7 +159,9 @@ def test_promote_is_not_advised_while_the_primary_runs(words, is_advised):
 def test_a_primary_that_still_feeds_its_replica_is_not_replaced(link, silent, is_refused, monkeypatch):
     desired, observed, servers = situation("standalone", "off linked down")
     clock = iter(range(0, 1000, 10))
-    monkeypatch.setattr("redkeep.run.steps.failover.time", SimpleNamespace(monotonic=lambda: next(clock)))
+    monkeypatch.setattr(
+        "redkeep.run.steps.failover.promote.time", SimpleNamespace(monotonic=lambda: next(clock))
+    )
 
     async def call(*_):
         return f"master_link_status:{link}\r\nmaster_last_io_seconds_ago:{silent}\r\n".encode()

@@ -10,9 +10,9 @@ import pytest
 from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.plan import Step
-from redkeep.planning.reconfigure import reconfigure_steps
+from redkeep.planning.edits.reconfigure import reconfigure_steps
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}"} for i in range(1, 4)]
 

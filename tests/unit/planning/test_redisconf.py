@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.managedconf import config_lines, server_file
 from redkeep.planning.hostfiles.redisconf import (

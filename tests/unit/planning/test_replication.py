@@ -21,13 +21,13 @@ from tests.unit.planning.simulate import (
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Address, NodeView, Observed, Unreachable
-from redkeep.planning.replication import (
+from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.replication.replicas import (
     current_primary,
     monitoring_steps,
     replication_steps,
     sentinel_address_steps,
 )
-from redkeep.planning.switchover import NOWHERE
 
 
 def setup_of(mode: str, **keys: Any) -> Setup:

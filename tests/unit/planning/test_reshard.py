@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from redkeep.model.slots import SLOTS, even_shares, in_ranges, parse_ranges, ranges_text, to_ranges
-from redkeep.planning.reshard import (
+from redkeep.planning.slots.reshard import (
     Shard,
     SlotMove,
     drain_shard,

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from redkeep.planning.restore import Facts, filled_fields, next_step
+from redkeep.planning.backup.restore import Facts, filled_fields, next_step
 
 FILLED = {"run_id": "first", "master_replid": "a", "master_repl_offset": "100"}
 #: What became of the primary -> its INFO, and whether it is known to have the restored keys.

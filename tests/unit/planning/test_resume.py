@@ -27,7 +27,7 @@ from tests.unit.planning.simulate import (
 )
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.plan import Plan
 from redkeep.run.converge import ONE_BY_ONE
 

@@ -25,7 +25,7 @@ from tests.unit.planning.test_resume import ENGINES, check_resume, fewer_example
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, even_shares
-from redkeep.planning.placing.survival import after_loss, placement_risk
+from redkeep.planning.failover.survival import after_loss, placement_risk
 
 pytestmark = pytest.mark.hosts
 

@@ -30,8 +30,8 @@ from tests.unit.planning.test_replication import setup_of
 from redkeep.errors import RefusedError
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.planning.desired import Desired
-from redkeep.planning.replication import replication_steps
-from redkeep.planning.switchover import NOWHERE
+from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.replication.replicas import replication_steps
 
 pytestmark = pytest.mark.hosts
 
@@ -74,7 +74,7 @@ class State(NamedTuple):
     suspects_primary: bool = False
     promoting: int = NO_SERVER
     promotion_sent: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
-    # has the best replica-priority until it restarts (run/steps/replicapriority.py)
+    # has the best replica-priority until it restarts (run/steps/failover/replicapriority.py)
     preferred: int = CANDIDATE
     # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
     timed_out: bool = False
@@ -311,7 +311,7 @@ class Model:
             yield after[0], after[1]._replace(command_step=state.command_step + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hostscripts/switchover/main.sh."""
+        """Models run/steps/failover/sentinelswitchover.py, and ``switchover_sentinel`` in hostscripts/switchover/main.sh."""
 
         def demote_to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
@@ -350,7 +350,7 @@ class Model:
         ]
 
     def standalone_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """Models ``_failover_to`` in run/steps/switchover.py."""
+        """Models ``_failover_to`` in run/steps/failover/switchover.py."""
 
         def request_failover(state: State) -> tuple[str, State] | None:
             old, new = state.servers[:2]
@@ -433,7 +433,7 @@ class Model:
         yield "all hosts lose power", after._replace(preferred=NO_SERVER, had_power_cut=True)
 
     def run_apply(self, state: State) -> Transitions:
-        """Models ``redkeep apply``: runs the real planner's steps as run/steps/replication.py would."""
+        """Models ``redkeep apply``: runs the real planner's steps as run/steps/replication/roles.py would."""
         for action, number, primary in planned_steps(self.sentinels, state.servers, state.sentinel_primary):
             if action == "promote":
                 if self.sentinels and sum(s.state == "up" for s in state.servers) > 1:
@@ -517,7 +517,7 @@ def select_replica(state: State) -> int:
 def planned_steps(
     sentinels: bool, servers: tuple[Server, ...], sentinel_primary: int
 ) -> tuple[tuple[str, int, int], ...]:
-    """The steps of ``planning/replication.py``, as (action, server, primary)."""
+    """The steps of ``planning/replication/replicas.py``, as (action, server, primary)."""
     desired, healthy = DEPLOYMENTS[sentinels]
     nodes = desired.servers
     addresses = {DEAD_END: NOWHERE, HOLD: Address("127.0.0.1", 2)} | {

@@ -10,10 +10,10 @@ from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
+from redkeep.planning.engine.upgrade import check_upgrade, retained_engines, suggested_restarts
 from redkeep.planning.growth.allowed import check_identity
-from redkeep.planning.rollingrestart import rolling_restart
-from redkeep.planning.upgrade import check_upgrade, retained_engines, suggested_restarts
+from redkeep.planning.restarts.rolling import rolling_restart
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "zone": f"c/{'ab'[i % 2]}"} for i in range(1, 5)]
 REDIS_62, REDIS_7 = Engine("redis", Version(6, 2, 14)), Engine("redis", Version(7, 0, 15))
@@ -96,7 +96,7 @@ def test_requested_restart_is_not_repeated_after_the_run_id_changed() -> None:
     desired = desired_of(setup, world)
     observed = observe(setup, world)
     name = setup.placement.servers[1].name
-    from redkeep.planning.reconfigure import reconfigure_steps
+    from redkeep.planning.edits.reconfigure import reconfigure_steps
 
     def steps(run_id: str) -> list[str]:
         return [s.id for s in reconfigure_steps(replace(desired, to_restart={name: run_id}), observed)]
@@ -172,7 +172,7 @@ def test_engine_flavor_may_change() -> None:
     world = apply_all(before, bare(before))
     after = setup_of(VALKEY_9, mode="sentinel", replicas=1, sentinels=3)
     from redkeep.planning.identity import Identity
-    from redkeep.planning.placing.membership import Membership
+    from redkeep.planning.placement.membership import Membership
 
     wanted = Identity.of(after.spec, Membership(after.placement), "d-1")
     check_identity(desired_of(after, world), observe(after, world), wanted)

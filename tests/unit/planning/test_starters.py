@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from redkeep.hostscripts import invocation
-from redkeep.model.process import Starters
-from redkeep.planning.oldservers.starters import PROGRAM, OldServer, find_starters
+from redkeep.model.engine.process import Starters
+from redkeep.planning.takeover.starters import PROGRAM, OldServer, find_starters
 
 SERVER = OldServer(7001, "/data/7001/redis.conf", shares_config=False, unit="")
 WITHOUT_FILE = OldServer(6379, "", shares_config=False, unit="")

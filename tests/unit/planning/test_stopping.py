@@ -6,11 +6,11 @@ from types import SimpleNamespace as Stub
 from tests.unit.hostscripts.gateworld import table
 from tests.unit.planning.test_window import entry, fields, healthy, info
 
-from redkeep.model.nextstart import NextStart
+from redkeep.model.restarts.nextstart import NextStart
+from redkeep.model.restarts.upkeep import Tenant, Upkeep
 from redkeep.model.topology import Unreachable
-from redkeep.model.upkeep import Tenant, Upkeep
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.stopping.guard import Evidence, Stop, may_stop
+from redkeep.planning.restarts.stopping.guard import Evidence, Stop, may_stop
 
 SERVER, SENTINEL = (Layout("/base", "shop").node(6379, sentinel=each) for each in (False, True))
 FACTS = {

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from redkeep.cli.firstplan import survival_line
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Role
-from redkeep.planning.placing.networks import with_network_zones
-from redkeep.planning.placing.placement import PlacedNode, Placement, place
-from redkeep.planning.placing.survival import after_loss, failure_outcomes, placement_risk, shared_host_note
+from redkeep.planning.failover.survival import after_loss, failure_outcomes, placement_risk, shared_host_note
+from redkeep.planning.network.networks import with_network_zones
+from redkeep.planning.placement.assignment import PlacedNode, Placement, place
 
 ENDPOINT = {"port": 6400, "hosts": ({"name": "web"},)}
 

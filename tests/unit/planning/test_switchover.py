@@ -19,9 +19,9 @@ from tests.unit.planning.simulate import (
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import NodeView, Observed
-from redkeep.planning.switchover import (
+from redkeep.planning.failover.switchover import (
     MAX_LAG_BYTES,
     PrimaryChange,
     check_roles_known,

@@ -19,13 +19,13 @@ from tests.unit.planning.test_switchover import (
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.application import Application
-from redkeep.model.engine import Engine, Version
-from redkeep.model.modules import LoadedModule
-from redkeep.model.process import ProcessFacts, Starters
+from redkeep.model.engine.process import ProcessFacts, Starters
+from redkeep.model.engine.versions import Engine, Version
+from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired
 from redkeep.planning.planner import plan
-from redkeep.planning.takeover import application_notes, bus_problem, check_takeover, outdated_replicas
+from redkeep.planning.takeover.plan import application_notes, bus_problem, check_takeover, outdated_replicas
 
 SERVICE = ProcessFacts(1, supervisor="redis-server.service")
 

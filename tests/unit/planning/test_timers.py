@@ -15,7 +15,7 @@ import pytest
 
 import redkeep
 from redkeep.backup import timer
-from redkeep.model.window import Window
+from redkeep.model.window.hours import Window
 from redkeep.planning.hostfiles import units, window
 from redkeep.planning.hostfiles.layout import Layout
 

@@ -6,8 +6,8 @@ import pytest
 from tests.unit.planning.simulate import bare, state_of
 from tests.unit.planning.test_replication import setup_of
 
-from redkeep.model.tunnel import parse_tunnels
-from redkeep.planning.tunnels import tunnel_notes, tunnel_units
+from redkeep.model.network.tunnel import parse_tunnels
+from redkeep.planning.network.tunnels import tunnel_notes, tunnel_units
 
 USED = "wg0 reaches 0.0.0.0/0"
 

@@ -8,11 +8,11 @@ import pytest
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Engine, Version
-from redkeep.planning.placing.addresses import plan_addresses
-from redkeep.planning.placing.firewall import nftables_rules
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.unsafesettings import check_passwordless, vulnerability_risk
+from redkeep.model.engine.versions import Engine, Version
+from redkeep.planning.edits.unsafesettings import check_passwordless, vulnerability_risk
+from redkeep.planning.firewall.rules import nftables_rules
+from redkeep.planning.network.addresses import plan_addresses
+from redkeep.planning.placement.assignment import place
 
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 

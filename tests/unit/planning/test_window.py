@@ -6,10 +6,10 @@ from types import SimpleNamespace as Stub
 import pytest
 from tests.unit.hostscripts.gateworld import table
 
-from redkeep.model.engine import Engine, Version
-from redkeep.model.nextstart import NextStart
-from redkeep.model.ownupdater import parse_own_reboot
-from redkeep.model.process import Package
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.versions import Engine, Version
+from redkeep.model.restarts.nextstart import NextStart
+from redkeep.model.restarts.upkeep import Upkeep
 from redkeep.model.topology import (
     Address,
     ClusterNode,
@@ -20,12 +20,12 @@ from redkeep.model.topology import (
     SentinelPeer,
     Unreachable,
 )
-from redkeep.model.upkeep import Upkeep
-from redkeep.model.window import Period, Window
+from redkeep.model.window.hours import Period, Window
+from redkeep.model.window.ownupdater import parse_own_reboot
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.window import no_failover_reason, reboot_outage_reason
-from redkeep.planning.stopping.guard import Evidence
-from redkeep.planning.stopping.health import deployment_obstacle
+from redkeep.planning.restarts.stopping.guard import Evidence
+from redkeep.planning.restarts.stopping.health import deployment_obstacle
 from redkeep.planning.window import turns
 from redkeep.planning.window.due import Policy, Signs, due_on
 from redkeep.planning.window.failover import without_failover

@@ -13,16 +13,16 @@ from tests.unit.test_three_judges import FACTS
 from redkeep.cli.commands.status import _backup_line
 from redkeep.cli.firstplan import store_line
 from redkeep.errors import SpecError
-from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.migrateadvice import source_url
-from redkeep.planning.budget import auto_limit
+from redkeep.model.doctor.checkup import BackupTimes
+from redkeep.model.migrate.advice import source_url
+from redkeep.planning.failover.survival import failure_outcomes
 from redkeep.planning.health.nodes import node_conditions
 from redkeep.planning.health.writes import write_conditions
-from redkeep.planning.memorylimit import memory_limit
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.survival import failure_outcomes
-from redkeep.planning.placing.witness import store_note, witness_notes
+from redkeep.planning.memory.budget import auto_limit
+from redkeep.planning.memory.maxmemory import memory_limit
+from redkeep.planning.placement.assignment import place
+from redkeep.planning.placement.witness import store_note, witness_notes
 
 
 def spec_of(names, keys="mode: sentinel", zones=None):

@@ -14,9 +14,9 @@ from tests.unit.planning.migrationmodel import request_of
 import redkeep
 from redkeep.cli.commandline import NAMES
 from redkeep.messages.text import commands_of
-from redkeep.planning.migration.facts import Facts
-from redkeep.planning.migration.next import refusal as planner_refusal
-from redkeep.planning.migration.record import Migration
+from redkeep.planning.migrate.facts import Facts
+from redkeep.planning.migrate.next import refusal as planner_refusal
+from redkeep.planning.migrate.record import Migration
 from redkeep.run.door import GUARDS, blocked_by
 from redkeep.run.session import Session
 

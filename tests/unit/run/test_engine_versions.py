@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from redkeep.install.installation import is_requested
-from redkeep.model.engine import Engine, EngineRequest, Version
-from redkeep.model.packageversions import version_matches
+from redkeep.model.engine.versions import Engine, EngineRequest, Version
+from redkeep.model.updates.packageversions import version_matches
 
 DEBIAN_VERSION = "5:7.0.15-1~deb12u7"
 

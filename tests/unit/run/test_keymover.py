@@ -2,7 +2,7 @@
 
 from unittest.mock import AsyncMock, Mock
 
-from redkeep.run.slotmoves.keymover import KeyMover
+from redkeep.run.slots.keymover import KeyMover
 
 
 async def test_a_new_key_in_slots_that_were_empty_is_moved(monkeypatch):

@@ -10,10 +10,10 @@ from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import SlotRange
-from redkeep.run.slotmoves import settle
-from redkeep.run.slotmoves.keymover import KeyMover
-from redkeep.run.slotmoves.movestate import MoveState
-from redkeep.run.slotmoves.transfer import MoveNode, Transfer
+from redkeep.run.slots import settle
+from redkeep.run.slots.keymover import KeyMover
+from redkeep.run.slots.movestate import MoveState
+from redkeep.run.slots.transfer import MoveNode, Transfer
 
 
 class Server:

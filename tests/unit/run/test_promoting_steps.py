@@ -6,7 +6,11 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, barred, clock, entries, facts, gone, now, reply, view
 
 from redkeep.errors import EngineError
-from redkeep.run.steps import endwait, failover, readdress, replication, successor, switchover, tocluster
+from redkeep.run.steps import endwait, readdress
+from redkeep.run.steps.failover import promote as failover
+from redkeep.run.steps.failover import successor, switchover
+from redkeep.run.steps.growth import tocluster
+from redkeep.run.steps.replication import roles as replication
 
 ROW = ("text", "changes", "expected")
 PROMOTED = "1 REPLICAOF NO ONE"

@@ -9,8 +9,11 @@ from tests.unit.world import World, facts, gone, now, observed, reply, spec, vie
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import SlotRange
-from redkeep.run.steps import cluster, restarts, switchover, switchoverend, takeover, tocluster
+from redkeep.run.steps import cluster, takeover
+from redkeep.run.steps.failover import switchover, switchoverend
+from redkeep.run.steps.growth import tocluster
 from redkeep.run.steps.processes import Exited
+from redkeep.run.steps.restarts import node as restarts
 from redkeep.usecases.apply import removals
 
 ROW = ("text", "changes", "expected")

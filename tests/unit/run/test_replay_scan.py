@@ -7,7 +7,7 @@ from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import HostError
 from redkeep.hosts.local import LocalHost
-from redkeep.model.checkup import Unreplayable
+from redkeep.model.doctor.checkup import Unreplayable
 from redkeep.run.edits.aofscan import unreplayable
 
 FILE = "appendonlydir/appendonly.aof.1.incr.aof"

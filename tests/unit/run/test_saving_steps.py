@@ -7,9 +7,13 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, entries, facts, folder, gone, now, reply, settings, spec, view
 
 from redkeep.errors import CommandFailed, ReplyError
-from redkeep.model.upkeep import Upkeep
+from redkeep.model.restarts.upkeep import Upkeep
 from redkeep.run import keeping
-from redkeep.run.steps import datafolder, movedata, persistence, replication, restarts, stopping, takeover
+from redkeep.run.steps import takeover
+from redkeep.run.steps.datafiles import datafolder, movedata, persistence
+from redkeep.run.steps.replication import roles as replication
+from redkeep.run.steps.restarts import node as restarts
+from redkeep.run.steps.restarts import stopping
 
 ROW = ("text", "changes", "expected")
 UP = "standalone primary linked linked"

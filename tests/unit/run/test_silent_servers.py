@@ -12,7 +12,7 @@ from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
 from redkeep.model.topology import Unreachable
-from redkeep.run.steps.datafolder import require_known_state
+from redkeep.run.steps.datafiles.datafolder import require_known_state
 
 
 def test_a_silent_server_that_would_not_save_is_not_stopped() -> None:

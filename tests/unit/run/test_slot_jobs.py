@@ -10,8 +10,8 @@ from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import SlotRange
-from redkeep.planning.openslots import SlotDecision
-from redkeep.run.slotmoves import atomic, settle
+from redkeep.planning.slots.openslots import SlotDecision
+from redkeep.run.slots import atomic, settle
 
 
 def listing(jobs):

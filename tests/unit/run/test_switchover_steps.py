@@ -8,7 +8,7 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.world import World, clock, entries, gone, now, reply, view
 
 from redkeep.errors import ReplyError
-from redkeep.run.steps import abortedfailover, replicapriority, sentinelswitchover, switchover
+from redkeep.run.steps.failover import abortedfailover, replicapriority, sentinelswitchover, switchover
 
 ROW = ("changes", "expected")
 PAUSE, UNPAUSE = "0 CLIENT PAUSE * WRITE", "0 CLIENT UNPAUSE"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from statistics import mean
 
-from redkeep.run.slotmoves.throttle import Throttle
+from redkeep.run.slots.throttle import Throttle
 
 LATENCY_LIMIT_SECONDS = 0.005
 

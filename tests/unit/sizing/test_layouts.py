@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.errors import UsageError
-from redkeep.planning.budget import auto_limit
 from redkeep.planning.hostfiles.redisconf import backlog_bytes
+from redkeep.planning.memory.budget import auto_limit
 from redkeep.sizing.catalogue import HostType, catalogue
 from redkeep.sizing.layouts import Demand, layouts
 from redkeep.sizing.measuring import MemoryModel

@@ -10,7 +10,7 @@ from tests.unit.hostscripts.gateworld import table
 
 from redkeep.errors import DamagedRecord, HostError, LockedError
 from redkeep.hosts.base import RunningCommand
-from redkeep.model.lockholder import operator_line
+from redkeep.model.state.lockholder import operator_line
 from redkeep.state import lock, promotion
 from redkeep.state.hostrecords import HostRecords, StoredRequests, read_host_records
 from redkeep.state.unfinished import Unfinished, restarts_left, unfinished_file

@@ -11,13 +11,13 @@ from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_
 
 from redkeep.cli.commands.status import _text
 from redkeep.model.advice import Run
-from redkeep.model.checkup import BackupTimes
-from redkeep.model.engine import Engine, Version
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.doctor.checkup import BackupTimes
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.health import Advice, Condition
-from redkeep.model.kept import KeptCopy
 from redkeep.model.topology import Address, NodeView, Observed, Unreachable
+from redkeep.planning.failover.recovery import outage_after_promotion
 from redkeep.planning.health.nodes import node_conditions
-from redkeep.planning.recovery import outage_after_promotion
 from redkeep.run.health.postponed import Postponing
 from redkeep.run.health.verdict import verdict
 from redkeep.usecases.status import NodeStatus, Status, _node_status

@@ -10,21 +10,23 @@ from pathlib import Path
 
 import pytest
 
+from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.health import (
     Advice,
     Condition,
     Health,
 )
-from redkeep.model.kept import KeptCopy
-from redkeep.planning.awaiting import Deadline
+from redkeep.planning.copies.awaiting import Deadline
 from redkeep.sending import notify, outbox
 from redkeep.sending.alertsettings import Alerts
 from redkeep.sending.replies import Failure
-from redkeep.watch import announcer, clock, history
-from redkeep.watch.announcer import Announcer
-from redkeep.watch.checkups import HealthReport, Problem
-from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.probe import Probe
+from redkeep.watch import clock
+from redkeep.watch.alerts import announcer
+from redkeep.watch.alerts.announcer import Announcer
+from redkeep.watch.alerts.incidents import Incident, Outage
+from redkeep.watch.health.checkups import HealthReport, Problem
+from redkeep.watch.history import store as history
+from redkeep.watch.probes.probe import Probe
 
 GOOD = HealthReport("ok", answers={"failover": "yes"})
 NO_FAILOVER = HealthReport("degraded", [Problem("failover", "a Sentinel cannot log in")], {"failover": "no"})

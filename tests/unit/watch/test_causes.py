@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from redkeep.watch.incidents import Outage
-from redkeep.watch.texts import ENGLISH, Texts
+from redkeep.watch.alerts.incidents import Outage
+from redkeep.watch.alerts.texts import ENGLISH, Texts
 
 STOPPED = "no server listens there"
 

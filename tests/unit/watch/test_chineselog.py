@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from redkeep.model.serverlog import _SERVER_MESSAGES, _UNIT_MESSAGES
-from redkeep.watch.texts import Texts
+from redkeep.model.logs.serverlog import _SERVER_MESSAGES, _UNIT_MESSAGES
+from redkeep.watch.alerts.texts import Texts
 
 translate = Texts("zh").quoted
 

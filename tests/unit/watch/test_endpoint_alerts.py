@@ -8,7 +8,7 @@ from tests.unit.watch.test_announcer import scene as scene
 
 from redkeep.model.health import Condition, Health
 from redkeep.watch import clock
-from redkeep.watch.checkups import HealthReport
+from redkeep.watch.health.checkups import HealthReport
 
 
 def report(*problems: Condition) -> HealthReport:

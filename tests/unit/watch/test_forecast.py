@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.watch.forecast import seconds_until_full
+from redkeep.watch.health.forecast import seconds_until_full
 
 HOUR, MB = 3600, 2**20
 

@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError
+from redkeep.watch.alerts.incidents import Incident, Outage
+from redkeep.watch.alerts.texts import Texts, incident_json, wrap_with_units
 from redkeep.watch.clock import now
-from redkeep.watch.history import SUMMARY_STEP_S, History, database_path, read, read_metrics, watch_lock
-from redkeep.watch.historyreport import gaps, history_text
-from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.texts import Texts, incident_json, wrap_with_units
+from redkeep.watch.history.report import gaps, history_text
+from redkeep.watch.history.store import SUMMARY_STEP_S, History, database_path, read, read_metrics, watch_lock
 
 
 def test_summary_keeps_means_and_maximums(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = History(file := tmp_path / "redkeep.yaml", "shop")
-    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, SUMMARY_STEP_S]).__next__)
+    monkeypatch.setattr("redkeep.watch.history.store.now", iter([0, 60, 120, SUMMARY_STEP_S]).__next__)
     for values in ((10, 1, 5), (20, 900, 7), (60, 2, 6), (1, 1, 1)):
         history.save_minute(1, *values)
     history.close()
@@ -29,7 +29,7 @@ def test_unknown_metrics_are_neither_zero_nor_spoil_the_summary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     history = History(file := tmp_path / "redkeep.yaml", "shop")
-    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, 180]).__next__)
+    monkeypatch.setattr("redkeep.watch.history.store.now", iter([0, 60, 120, 180]).__next__)
     for values in ((None, None, None), (10, 1, 5), (None, 7, None), (30, 2, 6)):
         history.save_minute(1, *values)
     history.close()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.watch.historycompare import OutageRecord, p_value, table, verdict
-from redkeep.watch.incidents import Outage
+from redkeep.watch.alerts.incidents import Outage
+from redkeep.watch.history.compare import OutageRecord, p_value, table, verdict
 
 DAY = 86400.0
 

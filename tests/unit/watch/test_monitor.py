@@ -12,15 +12,16 @@ from typing import Any, cast
 
 import pytest
 
-from redkeep.watch import clock, history, service
-from redkeep.watch.connections import Changes, DeploymentInfo
+from redkeep.watch import clock, service
+from redkeep.watch.alerts.incidents import Incident, Outage
+from redkeep.watch.alerts.texts import Texts
 from redkeep.watch.deployments import WatchedDeployment
-from redkeep.watch.history import database_path
-from redkeep.watch.incidents import Incident, Outage
+from redkeep.watch.history import store as history
+from redkeep.watch.history.store import database_path
 from redkeep.watch.monitor import Watch, failover_possible
-from redkeep.watch.page import StatusPage
-from redkeep.watch.probe import Probe
-from redkeep.watch.texts import Texts
+from redkeep.watch.page.content import StatusPage
+from redkeep.watch.probes.connections import Changes, DeploymentInfo
+from redkeep.watch.probes.probe import Probe
 
 
 @pytest.mark.parametrize("evicts", [False, True])
@@ -252,9 +253,7 @@ def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch:
 
 
 def test_watch_does_not_import_pydantic() -> None:
-    modules = (
-        "sys, redkeep.cli.commands.watch, redkeep.hosts.ssh, redkeep.watch.monitor, redkeep.watch.webserver"
-    )
+    modules = "sys, redkeep.cli.commands.watch, redkeep.hosts.ssh.host, redkeep.watch.monitor, redkeep.watch.page.webserver"
     subprocess.run(
         [sys.executable, "-c", f"import {modules}; assert 'pydantic' not in sys.modules"], check=True
     )
@@ -288,7 +287,7 @@ def test_memory_forecast_waits_for_the_pattern_that_grew(tmp_path: Path, monkeyp
         await work
         watch._history.close()
 
-    monkeypatch.setattr("redkeep.watch.checkups.run_redkeep", keys)
+    monkeypatch.setattr("redkeep.watch.health.checkups.run_redkeep", keys)
     asyncio.run(run())
     assert (
         "The keys cart:*\\n<b> grew by 2.0 MiB in 7.0 h, to 3.0 MiB, and they never expire.\n" in printed[0]

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from redkeep.model.health import Advice, Condition, for_the_fix
 from redkeep.watch import clock
-from redkeep.watch.checkups import HealthReport
-from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.nextstep import health_warning, next_step
-from redkeep.watch.page import StatusPage
-from redkeep.watch.probe import Probe
-from redkeep.watch.texts import ENGLISH, Texts
+from redkeep.watch.alerts.incidents import Incident, Outage
+from redkeep.watch.alerts.texts import ENGLISH, Texts
+from redkeep.watch.health.checkups import HealthReport
+from redkeep.watch.health.nextstep import health_warning, next_step
+from redkeep.watch.page.content import StatusPage
+from redkeep.watch.probes.probe import Probe
 
 PROMOTE = "redkeep promote c:6379"
 HOSTS_OFF = (

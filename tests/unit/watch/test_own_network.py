@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import HostError, ReplyError, WireError
-from redkeep.watch import clock, history
-from redkeep.watch.connections import Changes, DeploymentInfo
+from redkeep.watch import clock
+from redkeep.watch.alerts.incidents import Incident, Outage
 from redkeep.watch.deployments import WatchedDeployment
-from redkeep.watch.historyreport import history_text
-from redkeep.watch.incidents import Incident, Outage
+from redkeep.watch.history import store as history
+from redkeep.watch.history.report import history_text
 from redkeep.watch.monitor import Watch
-from redkeep.watch.probe import Probe
+from redkeep.watch.probes.connections import Changes, DeploymentInfo
+from redkeep.watch.probes.probe import Probe
 
 
 class Server:

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 from tests.unit.watch.test_announcer import DOWN, GOOD, NO_FAILOVER, kept, scene
 
-from redkeep.watch import announcer, clock
+from redkeep.watch import clock
+from redkeep.watch.alerts import announcer
 
 __all__ = ["scene"]
 

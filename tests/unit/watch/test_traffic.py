@@ -7,9 +7,9 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from redkeep.watch import history
-from redkeep.watch.page import StatusPage
-from redkeep.watch.traffic import Traffic, TrafficMeter, total
+from redkeep.watch.history import store as history
+from redkeep.watch.page.content import StatusPage
+from redkeep.watch.probes.traffic import Traffic, TrafficMeter, total
 
 
 def info(hits: int, misses: int, process: str = "a") -> dict[str, str]:

@@ -13,9 +13,9 @@ from tests.unit.window.clock import HOST
 from redkeep.errors import EngineError, RedkeepError
 from redkeep.hosts.result import Result
 from redkeep.install.package import NeedsOthers
-from redkeep.model.nextstart import NextStart
-from redkeep.model.process import Package
-from redkeep.model.updates import HostSoftware
+from redkeep.model.engine.process import Package
+from redkeep.model.restarts.nextstart import NextStart
+from redkeep.model.updates.fixes import HostSoftware
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.window import main
 from redkeep.window.memory import Memory

@@ -4,7 +4,7 @@ import hashlib
 import itertools
 
 from redkeep.errors import NodeUnreachable
-from redkeep.model.engine import Engine, Version
+from redkeep.model.engine.versions import Engine, Version
 from redkeep.model.topology import (
     Address,
     ClusterNode,

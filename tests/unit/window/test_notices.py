@@ -7,11 +7,11 @@ from types import SimpleNamespace as Stub
 
 import pytest
 
-from redkeep.model.endoflife import VULNERABILITIES
+from redkeep.model.engine.endoflife import VULNERABILITIES
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.window.due import Policy, Signs, due_on
 from redkeep.planning.window.turns import Notice, Outcome
-from redkeep.watch.texts import Texts
+from redkeep.watch.alerts.texts import Texts
 from redkeep.window import reports
 from redkeep.window.board import encoded, heard_in
 from redkeep.window.memory import Memory, Opening, Report, Turn

@@ -6,7 +6,7 @@ import pytest
 from tests.unit.hostscripts.gateworld import table
 from tests.unit.window.host import FIX, OLD
 
-from redkeep.model.lockholder import LockHolder
+from redkeep.model.state.lockholder import LockHolder
 
 STOPPED = "shop: the update in the window was stopped: "
 

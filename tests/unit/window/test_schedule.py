@@ -10,7 +10,7 @@ from tests.unit.window.clock import OPENS
 from tests.unit.window.host import FIX, OLD
 from tests.unit.window.world import DAY
 
-from redkeep.model.nextstart import NextStart
+from redkeep.model.restarts.nextstart import NextStart
 
 COMMAND = "me@pc since 2027-01-01 00:00:00 UTC (apply)"
 

@@ -12,11 +12,11 @@ from tests.unit.window.host import FIX, OLD
 
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.engine import EngineRequest
-from redkeep.model.lastround import LastRound
-from redkeep.model.process import Package
-from redkeep.model.updates import DueRestart, Fix, Updates
-from redkeep.model.upkeep import Refusal, Tenant, Upkeep
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.restarts.upkeep import Refusal, Tenant, Upkeep
+from redkeep.model.updates.fixes import DueRestart, Fix, Updates
+from redkeep.model.window.lastround import LastRound
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.window.pause import restart_seconds
 from redkeep.planning.window.summary import Supply, WindowStatus, update_advice

@@ -6,7 +6,7 @@ from tests.unit.hostscripts.gateworld import table
 from tests.unit.window.host import FIX
 
 from redkeep.install import releases
-from redkeep.model.engine import Version
+from redkeep.model.engine.versions import Version
 
 LEFT = "shop: the window leaves an update to you\na, b, c: no fix is offered: "
 

@@ -22,9 +22,9 @@ from redkeep.errors import EngineError, LockedError
 from redkeep.hosts.local import LocalHost
 from redkeep.install import package, releases
 from redkeep.model.deploymentfile.load import load
-from redkeep.model.endoflife import VULNERABILITIES
-from redkeep.model.engine import Engine, EngineRequest, Version
-from redkeep.model.lastround import LastRound
+from redkeep.model.engine.endoflife import VULNERABILITIES
+from redkeep.model.engine.versions import Engine, EngineRequest, Version
+from redkeep.model.window.lastround import LastRound
 from redkeep.planning.hostfiles.alerts import LookSettings, alerts_settings
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import CURRENT_SYSTEM

@@ -40,7 +40,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run, about
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.planning.restore import REQUEST_KEY
+from redkeep.planning.backup.restore import REQUEST_KEY
 from redkeep.run.door import begin_change
 from redkeep.run.jobs.records import HostUnfit
 from redkeep.run.observing import current_state

@@ -20,10 +20,10 @@ from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, confirm, question
-from redkeep.model.formats import MALFORMED
-from redkeep.model.work import RestoreRequest
+from redkeep.model.state.formats import MALFORMED
+from redkeep.model.state.requests import RestoreRequest
+from redkeep.planning.backup.restore import REQUEST_KEY, Facts, is_filled, lacks_stage, next_step
 from redkeep.planning.hostfiles.acl import CLOSED_MARK
-from redkeep.planning.restore import REQUEST_KEY, Facts, is_filled, lacks_stage, next_step
 from redkeep.run.session import Session
 from redkeep.state.hostrecords import UNFINISHED
 

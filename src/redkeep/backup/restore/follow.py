@@ -21,11 +21,11 @@ from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.formats import MALFORMED
-from redkeep.model.sizes import iso_time
+from redkeep.model.state.formats import MALFORMED
+from redkeep.model.state.requests import RestoreRequest
+from redkeep.model.typed.sizes import iso_time
 from redkeep.model.values import Value
-from redkeep.model.work import RestoreRequest
-from redkeep.planning.restore import REQUEST_KEY, Facts, Next, is_filled, next_step
+from redkeep.planning.backup.restore import REQUEST_KEY, Facts, Next, is_filled, next_step
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import JOB, RESTORE_JOB, HostUnfit, JobDied, JobStopped, error_as_json
 from redkeep.run.observing import current_state

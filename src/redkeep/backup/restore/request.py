@@ -17,10 +17,10 @@ from redkeep.keys.comparing import Difference
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import all_of
-from redkeep.model.modules import LoadedModule
-from redkeep.model.typedkeys import prefix_as_pattern
+from redkeep.model.keys.typedpatterns import prefix_as_pattern
+from redkeep.model.modules.installed import LoadedModule
+from redkeep.model.state.requests import RestoreRequest
 from redkeep.model.values import Value
-from redkeep.model.work import RestoreRequest
 from redkeep.wire import replies
 
 _MAX_LISTED_DIFFERENCES = 100

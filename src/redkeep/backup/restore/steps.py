@@ -32,8 +32,8 @@ from redkeep.keys.saving import save_snapshots
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approval, Emit, Note
-from redkeep.model.work import RestoreRequest
-from redkeep.planning.restore import filled_fields
+from redkeep.model.state.requests import RestoreRequest
+from redkeep.planning.backup.restore import filled_fields
 from redkeep.run.waiting import Pending, wait_or_fail
 
 #: Seconds after which servers that free no memory count as stuck.

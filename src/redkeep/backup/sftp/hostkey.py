@@ -8,8 +8,8 @@ import shlex
 from dataclasses import field
 
 from redkeep.hosts.base import Host
-from redkeep.model.files import RemoteFile
-from redkeep.model.sftpaddress import SftpAddress
+from redkeep.model.backup.sftpaddress import SftpAddress
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 

@@ -9,7 +9,7 @@ from redkeep.backup.sftp.hostkey import read_key
 from redkeep.backup.sftp.machine import key_comment, keys_file, own_user, owner_login
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
-from redkeep.model.sftpaddress import SftpAddress
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.run.session import Session
 
 

@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager, suppress
 from redkeep.backup.sftp.hostkey import Route
 from redkeep.backup.sftp.trial import free_bytes, values_of
 from redkeep.errors import HostError, RefusedError
-from redkeep.hosts import authorizedkeys
-from redkeep.hosts.hostkeys import HostKeys, refuse
-from redkeep.hosts.ssh import SshHost
-from redkeep.hosts.sshconfig import Destination, resolve
-from redkeep.hosts.sshlibrary import asyncssh
+from redkeep.hosts.ssh import authorizedkeys
+from redkeep.hosts.ssh.config import Destination, resolve
+from redkeep.hosts.ssh.host import SshHost
+from redkeep.hosts.ssh.hostkeys import HostKeys, refuse
+from redkeep.hosts.ssh.library import asyncssh
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.events import Approval, Approve
-from redkeep.model.sftpaddress import SftpAddress
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.layout import service_user

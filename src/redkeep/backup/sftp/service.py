@@ -10,11 +10,11 @@ from redkeep.backup.sftp.installing import Declined, Installation
 from redkeep.backup.sftp.review import review
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.events import Approve, Emit, Event, Note
 from redkeep.model.finding import Finding
-from redkeep.model.sftpaddress import SftpAddress
+from redkeep.planning.backup.refill import refills
 from redkeep.planning.derive import State
-from redkeep.planning.refill import refills
 from redkeep.run.health.backuptimes import recorded_on, store_id
 from redkeep.run.session import Session
 from redkeep.state.secrets.passwords import BACKUP

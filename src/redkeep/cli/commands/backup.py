@@ -194,7 +194,7 @@ def key(
 
 def _rehearsal_text(result: Rehearsal) -> str:
     from redkeep.backup.backups import local_time
-    from redkeep.model.sizes import human
+    from redkeep.model.typed.sizes import human
 
     count = trn("{count:,} key", "{count:,} keys", result.keys)
     details = [
@@ -225,7 +225,7 @@ def _rehearsal_text(result: Rehearsal) -> str:
 
 
 def _summary(result: Backup) -> str:
-    from redkeep.model.sizes import human
+    from redkeep.model.typed.sizes import human
 
     status = (
         tr("verified, {count:,} keys", count=result.keys) if result.keys is not None else tr("NOT VERIFIED")

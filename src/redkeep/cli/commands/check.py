@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from redkeep.doctor.check import CheckSource
     from redkeep.doctor.rules import CheckResult
     from redkeep.model.events import Approve
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 #: A function that connects to the deployment to check.
 OpenSource = Callable[["Approve"], AbstractAsyncContextManager["CheckSource"]]

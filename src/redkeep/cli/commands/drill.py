@@ -161,8 +161,8 @@ def drill(
 
 def _alert_drill(file: Path, *, yes: bool, json: bool) -> None:
     from redkeep.drill.targeting import check_allowed
-    from redkeep.watch.alertdrill import drill as use_case
-    from redkeep.watch.texts import incident_json
+    from redkeep.watch.alerts.drill import drill as use_case
+    from redkeep.watch.alerts.texts import incident_json
 
     spec = load_spec(file)
     check_allowed(spec, str(file))

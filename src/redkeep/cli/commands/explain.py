@@ -30,7 +30,7 @@ from redkeep.model.advice import Run
 if TYPE_CHECKING:
     from redkeep.doctor.explain.explain import Page
     from redkeep.doctor.explain.figures import Figures
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 #: A command of a page that has only plain words: on a line of its own, or in backquotes.
 _PAGE_COMMAND = re.compile(r"(?am)(?:^|(?<=`))redkeep ((?!.* -f )[\w:/@-]+(?: [\w:/@-]+)*)(?=$| +#|`)")

@@ -34,13 +34,13 @@ def history(
     gaps in that record, you see events from the logs of the servers and hosts. Without a watch, use 'redkeep log'.
     """
     spec = load_target_or_file(target, file)
-    from redkeep.watch.history import read
-    from redkeep.watch.historyreport import events_during, gaps, history_text
-    from redkeep.watch.texts import incident_json, wrap_with_units
+    from redkeep.watch.alerts.texts import incident_json, wrap_with_units
+    from redkeep.watch.history.report import events_during, gaps, history_text
+    from redkeep.watch.history.store import read
 
     since = time.time() - days * 86400
     if compare:
-        from redkeep.watch.historycompare import OutageRecord, table, verdict
+        from redkeep.watch.history.compare import OutageRecord, table, verdict
 
         is_url = "://" in compare
         path = file if is_url else Path(compare)

@@ -27,7 +27,7 @@ from redkeep.model.advice import SUBJECT, Run
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 _OPEN_TO_ALL_WARNINGS = {
     "private": tr(
@@ -125,7 +125,7 @@ def init(
     describes a new deployment for that container's keys: on its host, or on those of --host.
     """
     from redkeep.cli import initprompts
-    from redkeep.model.targets import names_container, parse_target
+    from redkeep.model.typed.targets import names_container, parse_target
     from redkeep.usecases.init import (
         Answers,
         clients_at,

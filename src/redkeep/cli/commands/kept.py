@@ -15,7 +15,7 @@ from redkeep.cli.output import CommandLineError, show
 from redkeep.cli.running import INCOMPLETE, run
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run
-from redkeep.model.typedkeys import from_argument
+from redkeep.model.keys.typedpatterns import from_argument
 
 
 class _ListByDefault(Group):

@@ -29,8 +29,8 @@ from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
-    from redkeep.model.memoryuse import KeysReport
-    from redkeep.model.targets import Access
+    from redkeep.model.memory.contents import KeysReport
+    from redkeep.model.typed.targets import Access
 
 
 @with_login_options()
@@ -113,7 +113,7 @@ def keys(
 
             return await keys_of_snapshot(Path(source), server, emit)
         from redkeep.keys import accounting
-        from redkeep.model.targets import parse_target
+        from redkeep.model.typed.targets import parse_target
 
         if spec is None:
             targets = [parse_target(source, sockets=True)] if source else []
@@ -158,7 +158,7 @@ def keys(
 
 def _is_path(source: str) -> bool:
     """A host's name has no slash, and does not end like a data file. An address with a login is never a path."""
-    from redkeep.model.targets import names_socket
+    from redkeep.model.typed.targets import names_socket
 
     with suppress(OSError):
         if names_socket(source) or Path(source).is_socket():
@@ -169,7 +169,7 @@ def _is_path(source: str) -> bool:
 
 
 def _seconds(text: str) -> float:
-    from redkeep.model.sizes import parse_duration
+    from redkeep.model.typed.sizes import parse_duration
 
     try:
         if (seconds := parse_duration(text)) > 0:

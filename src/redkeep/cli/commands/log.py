@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve
-    from redkeep.model.serverlog import LogEvent
-    from redkeep.model.targets import Access
+    from redkeep.model.logs.serverlog import LogEvent
+    from redkeep.model.typed.targets import Access
     from redkeep.usecases.log import Timeline
 
 

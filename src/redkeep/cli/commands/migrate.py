@@ -29,7 +29,7 @@ from redkeep.model.advice import Run
 if TYPE_CHECKING:
     from redkeep.migrate.result import MigrationResult
     from redkeep.model.events import Approve, Emit
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 
 @with_login_options("trust_discovered")

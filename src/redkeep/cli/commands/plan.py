@@ -19,12 +19,12 @@ from redkeep.cli.services import services_of
 from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 from redkeep.model.finding import by_key, listed
-from redkeep.model.transfer import copied_line
+from redkeep.model.network.transfer import copied_line
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
+    from redkeep.model.failover.survival import Survival
     from redkeep.model.plan import Step
-    from redkeep.model.survival import Survival
     from redkeep.usecases.apply.plan import PlanReport
 
 

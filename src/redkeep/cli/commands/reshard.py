@@ -15,8 +15,8 @@ from redkeep.cli.running import run
 from redkeep.errors import UsageError
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.sizes import human
-from redkeep.model.transfer import copied_line, link_seconds
+from redkeep.model.network.transfer import copied_line, link_seconds
+from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
@@ -110,7 +110,7 @@ def reshard(
 
 def _seconds(text: str, option: str) -> float:
     """Converts ``15ms``, ``0.2s``, or a plain number of milliseconds to seconds."""
-    from redkeep.model.sizes import parse_duration
+    from redkeep.model.typed.sizes import parse_duration
 
     with suppress(ValueError):
         if seconds := parse_duration(text, "ms"):

@@ -19,8 +19,8 @@ from redkeep.cli.running import run
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.sizes import parse_duration
-from redkeep.model.typedkeys import from_argument
+from redkeep.model.keys.typedpatterns import from_argument
+from redkeep.model.typed.sizes import parse_duration
 
 if TYPE_CHECKING:
     from redkeep.backup.restore.request import Restored, RestoreOptions

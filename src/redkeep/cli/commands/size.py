@@ -17,7 +17,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
     from redkeep.sizing.size import SizingResult
 
 #: If a replica's first sync takes longer than this, the result says how long.
@@ -159,7 +159,7 @@ def _factor_text(number: float) -> str:
 
 
 def _text(result: SizingResult) -> str:
-    from redkeep.model.sizes import duration, human
+    from redkeep.model.typed.sizes import duration, human
     from redkeep.sizing.layouts import SNAPSHOT_RATE, STORE_RATE
     from redkeep.sizing.size import explain_layout
 

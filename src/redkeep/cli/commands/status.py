@@ -18,13 +18,13 @@ from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.sizes import duration, human
+from redkeep.model.typed.sizes import duration, human
 
 if TYPE_CHECKING:
-    from redkeep.model.checkup import BackupTimes
     from redkeep.model.deploymentfile.spec import Spec
+    from redkeep.model.doctor.checkup import BackupTimes
     from redkeep.model.events import Approve, Emit
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
     from redkeep.usecases.status import NodeStatus, Status
 
 

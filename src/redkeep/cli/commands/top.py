@@ -24,7 +24,7 @@ from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 
 @with_login_options()
@@ -58,7 +58,7 @@ def top(
         raise UsageError(what, where="redkeep top", next=tr("remove one of them"))
     from redkeep.cli.topscreen import show_live, top_text
     from redkeep.doctor import top as measuring
-    from redkeep.model.targets import parse_target
+    from redkeep.model.typed.targets import parse_target
 
     path = file or default_file()
     spec = None if target or ssh else load_spec(path)

@@ -28,9 +28,9 @@ from redkeep.model.advice import Run
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
     from redkeep.watch.deployments import WatchedDeployment
-    from redkeep.watch.page import StatusPage
+    from redkeep.watch.page.content import StatusPage
 
 
 @with_login_options("cert", "key")
@@ -69,7 +69,7 @@ def watch(
         metavar="FOLDER",
         help="Write Prometheus settings, alert rules and a Grafana dashboard into this folder, and exit.",
     ),
-    # A running ``redkeep watch`` uses these options in subprocesses (watch/deployments.py, watch/fixes.py).
+    # A running ``redkeep watch`` uses these options in subprocesses (watch/deployments.py, watch/alerts/fixes.py).
     describe: bool = typer.Option(False, "--describe", hidden=True),
     learn: bool = typer.Option(False, "--learn-fixes", hidden=True),
     access: Access = FROM_OPTIONS,
@@ -91,7 +91,7 @@ def watch(
     from redkeep.watch.deployments import WatchedDeployment
 
     def status_page(name: str) -> StatusPage | None:
-        from redkeep.watch.page import LOOPBACK, PORT, StatusPage
+        from redkeep.watch.page.content import LOOPBACK, PORT, StatusPage
 
         wanted = page or page_cert or listen != LOOPBACK
         return StatusPage(name, file, page or PORT, listen, page_cert, page_key) if wanted else None
@@ -190,13 +190,13 @@ def watch(
 def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None) -> None:
     from asyncio import CancelledError
 
+    from redkeep.watch.alerts.texts import wrap_with_units
     from redkeep.watch.monitor import Watch
     from redkeep.watch.service import refuse_second_watch
-    from redkeep.watch.texts import wrap_with_units
 
     refuse_second_watch(deployment, page.options if page else [])  # before the page takes its port
     if page:
-        from redkeep.watch.webserver import serve
+        from redkeep.watch.page.webserver import serve
 
         serve(page)
         out(page.instructions)
@@ -213,7 +213,7 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
 def _unmanaged_deployment(target: str, spec: Spec, file: Path, access: Access) -> WatchedDeployment:
     """Returns the connection settings for a deployment that Redkeep did not create."""
     from redkeep.doctor.check import targets_of_file
-    from redkeep.model.targets import parse_target
+    from redkeep.model.typed.targets import parse_target
     from redkeep.sending.alertsettings import Alerts
     from redkeep.watch.deployments import WatchedDeployment
 

@@ -10,14 +10,14 @@ from datetime import UTC, datetime
 from redkeep.doctor.check import CheckSource, raise_unreachable
 from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.errors import WireError
-from redkeep.hosts.containers import by_place, log_with_settings, stopped_containers
+from redkeep.hosts.containers.stopped import by_place, log_with_settings, stopped_containers
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.failovers import timeline
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.failover.pastfailovers import timeline
 from redkeep.model.finding import by_key, listed
-from redkeep.model.serverlog import LogEvent, unit_events
-from redkeep.model.targets import Target
+from redkeep.model.logs.serverlog import LogEvent, unit_events
 from redkeep.model.topology import Unreachable
+from redkeep.model.typed.targets import Target
 from redkeep.observe.pastevents import with_events
 from redkeep.observe.vantages import VantagePoints
 from redkeep.usecases.log import Timeline, in_period

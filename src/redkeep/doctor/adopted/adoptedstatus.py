@@ -11,15 +11,15 @@ from redkeep.doctor.check import examine_adopted, raise_unreachable, source_of_f
 from redkeep.errors import WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.health import HealthState
+from redkeep.model.logs.timeline import deaths, seconds_ago, unexplained_start
 from redkeep.model.slots import SLOTS
-from redkeep.model.targets import Access
-from redkeep.model.timeline import deaths, seconds_ago, unexplained_start
 from redkeep.model.topology import Unreachable
+from redkeep.model.typed.targets import Access
 from redkeep.observe.pastevents import with_events
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.usecases.status import NodeStatus, Status

@@ -13,19 +13,19 @@ from redkeep.doctor.rulehelpers.commands import tcp_address
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup, sentinel_groups
 from redkeep.messages import joined, tr
 from redkeep.messages.translation import translated
-from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.deploymentfile.editing import yaml_value
 from redkeep.model.deploymentfile.spec import Eviction
-from redkeep.model.engine import Capability, Engine, Version
-from redkeep.model.oldlogin import USER_VARIABLE
-from redkeep.model.privateranges import is_loopback, is_public, private_range
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.engine.versions import Capability, Engine, Version
+from redkeep.model.migrate.oldlogin import USER_VARIABLE
+from redkeep.model.network.privateranges import is_loopback, is_public, private_range
 from redkeep.model.topology import ClusterNode, NodeView, Unreachable
-from redkeep.planning.filesettings import persistence_of
-from redkeep.planning.oldservers.differences import chosen_settings
-from redkeep.planning.oldservers.obstacles import has_no_port, replica_counts
-from redkeep.planning.oldservers.users import OldUser, old_users
-from redkeep.planning.placing.networks import LOOPBACK
-from redkeep.planning.takeover import has_default_off, is_passwordless
+from redkeep.planning.migrate.filesettings import persistence_of
+from redkeep.planning.network.networks import LOOPBACK
+from redkeep.planning.takeover.differences import chosen_settings
+from redkeep.planning.takeover.obstacles import has_no_port, replica_counts
+from redkeep.planning.takeover.plan import has_default_off, is_passwordless
+from redkeep.planning.takeover.users import OldUser, old_users
 from redkeep.usecases.init import one_line, scalar
 
 _UNREADABLE = tr("could not be read. Write the value here, or redkeep apply sets the default")

@@ -13,34 +13,34 @@ from redkeep.doctor.rulehelpers.addresses import serves_other_hosts
 from redkeep.doctor.rulehelpers.commands import tcp_address
 from redkeep.errors import HostError, RefusedError, SpecError, UsageError
 from redkeep.hosts.base import Host
-from redkeep.hosts.listening import listening
+from redkeep.hosts.facts.listening import listening
+from redkeep.hosts.facts.socketaccess import socket_access
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import host_key_prompt
-from redkeep.hosts.socketaccess import socket_access
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run, for_each
-from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.load import load
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.finding import by_key
-from redkeep.model.migrateadvice import migrate_instead
-from redkeep.model.privateranges import is_loopback, is_public
-from redkeep.model.targets import Access, Target
+from redkeep.model.migrate.advice import migrate_instead
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import Access, Target
 from redkeep.observe.containerfacts import container_name
 from redkeep.observe.containerhosts import ContainerHosts
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.waysin import choose_one
 from redkeep.planning.hostfiles.layout import ROOT_BASE, deployment_of
-from redkeep.planning.oldservers.obstacles import (
+from redkeep.planning.network.networks import LOOPBACK
+from redkeep.planning.takeover.obstacles import (
     USES_TLS,
     has_no_port,
     obstacles,
     or_migrate,
     way_to_take_over,
 )
-from redkeep.planning.oldservers.sockets import socket_path
-from redkeep.planning.placing.networks import LOOPBACK
+from redkeep.planning.takeover.sockets import socket_path
 
 _USUAL_NAME = "main"
 

@@ -21,7 +21,7 @@ from typing import Any
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.privateranges import is_private
+from redkeep.model.network.privateranges import is_private
 from redkeep.model.values import Value
 
 MAX_BYTES = 1 << 20

@@ -20,7 +20,7 @@ from redkeep.model.values import Value
 #: Supported languages, each with the note shown when a page falls back to English.
 LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文原文。"}
 _ENGLISH = "en"
-#: Ends the fix on every page that mentions CONFIG REWRITE; ``redkeep.model.rewriting`` has the reason.
+#: Ends the fix on every page that mentions CONFIG REWRITE; ``redkeep.model.doctor.configrewrite`` has the reason.
 _REWRITE_CAUTION = {
     "en": """
 If a module or a user comes from the server's command line or an included file,

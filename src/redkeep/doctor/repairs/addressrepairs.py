@@ -20,9 +20,9 @@ from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.timeouts import node_timeout_ms
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.engine import Capability
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.engine.versions import Capability
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.slots import to_ranges
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.advertised import advertised_addresses

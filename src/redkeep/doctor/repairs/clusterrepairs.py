@@ -6,7 +6,7 @@ from redkeep.doctor.repairs.repair import SAVED_IN_NODES_CONF, Repair, RepairInp
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.doctor.rulehelpers.dataloss import forget_risk
 from redkeep.messages import tr
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
 
 
 def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) -> Repairs:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
 from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
 from redkeep.observe.advertised import advertised_by

@@ -14,7 +14,7 @@ from redkeep.doctor.rulehelpers.containerfixes import lasting_change
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, replication_login, sentinel_setting
 from redkeep.doctor.rulehelpers.settingdifferences import is_on_command_line
 from redkeep.messages import joined, tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address

@@ -16,7 +16,7 @@ from redkeep.doctor.rulehelpers.commands import why_no_rewrite
 from redkeep.doctor.rulehelpers.logins import RefusedSentinel, replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
 from redkeep.messages import tr
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
 
 
 def repair_primary_login(primary: Node, inputs: RepairInput) -> Repairs:

@@ -19,7 +19,7 @@ from redkeep.doctor.rulehelpers.logins import sentinel_setting
 from redkeep.doctor.rulehelpers.sentinelfixes import ENTRY_SETTINGS
 from redkeep.doctor.rulehelpers.sentinelgroups import MIN_SENTINELS, SentinelGroup, peer_node, stale_peers
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 
 #: SENTINEL RESET takes a pattern: a name with these characters could match other primaries, too.

@@ -14,7 +14,7 @@ from redkeep.doctor.rulehelpers.timeouts import (
 )
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import merge_cidrs
-from redkeep.planning.placing.survival import has_one_host_risk
+from redkeep.planning.failover.survival import has_one_host_risk
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import lru_cache
 
-from redkeep.model.commands import allowed_commands, commands_in
+from redkeep.model.engine.commands import allowed_commands, commands_in
 from redkeep.model.values import Value
 
 #: Commands that reveal no data and change nothing. A load balancer's health check may run them without a password.

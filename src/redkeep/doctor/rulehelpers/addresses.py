@@ -5,13 +5,13 @@ from __future__ import annotations
 import ipaddress
 
 from redkeep.messages import tr, tr_in
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.container import ContainerAddress
-from redkeep.model.engine import Version
-from redkeep.model.privateranges import is_loopback, is_public
+from redkeep.model.containers.container import ContainerAddress
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.engine.versions import Version
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address
 from redkeep.observe.advertised import advertised_addresses
-from redkeep.planning.placing.probes import HERE, THE_HOSTS
+from redkeep.planning.network.probes import HERE, THE_HOSTS
 
 _WILDCARDS = ("*", "0.0.0.0", "::", "::*")
 

@@ -7,11 +7,11 @@ from typing import Literal
 from redkeep.doctor.registry import Fix
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, Origin
+from redkeep.model.doctor.checkup import Checkup, Node, Origin
 from redkeep.model.finding import listed
 from redkeep.model.topology import Address
-from redkeep.planning.placing.allowfrom import covers
-from redkeep.planning.placing.probes import HERE, THE_HOSTS, security_group_fix
+from redkeep.planning.firewall.allowfrom import covers
+from redkeep.planning.network.probes import HERE, THE_HOSTS, security_group_fix
 
 
 def is_meant_to_fail(checkup: Checkup, vantage: str, address: Address) -> Literal["yes", "no", "unknown"]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import Finding
 
 #: Findings that an unreachable node causes on other nodes.

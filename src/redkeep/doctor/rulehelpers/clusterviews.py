@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView

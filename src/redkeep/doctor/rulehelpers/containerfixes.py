@@ -8,8 +8,8 @@ import shlex
 
 from redkeep.doctor.rulehelpers.intrusionsigns import signs_in_settings
 from redkeep.messages import tr
-from redkeep.model.checkup import Node
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
+from redkeep.model.doctor.checkup import Node
 
 LOSES_DATA = "container-loses-data"
 

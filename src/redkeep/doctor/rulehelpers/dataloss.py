@@ -9,9 +9,9 @@ from collections.abc import Iterable
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.messages import joined, tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.copies import best_of, was_never_linked
-from redkeep.model.copytexts import ages, cannot_tell
+from redkeep.model.copies.comparison import best_of, was_never_linked
+from redkeep.model.copies.texts import ages, cannot_tell
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.topology import NodeView, SentinelEntry, SentinelPeer
 
 

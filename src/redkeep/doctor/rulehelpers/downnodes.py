@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, sentinel_nodes
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.topology import NodeView, SentinelPeer, Unreachable
 from redkeep.model.values import Value
 

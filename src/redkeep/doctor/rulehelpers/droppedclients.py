@@ -8,9 +8,9 @@ from redkeep.doctor.registry import FindingDraft, Fix
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.nodetraffic import NodeTraffic
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.sizes import duration, human
-from redkeep.model.timeline import node_events, seconds_ago
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.logs.timeline import node_events, seconds_ago
+from redkeep.model.typed.sizes import duration, human
 
 #: Maximum age of a disconnection that is reported.
 _RECENT_S = 3600

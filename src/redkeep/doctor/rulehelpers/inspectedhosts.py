@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key
 from redkeep.model.topology import HostFacts, NodeView
 from redkeep.model.values import Value

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
 
 #: A snapshot in one of these folders, or with one of these names, might be run as code or read as SSH keys.
 _DANGEROUS_FOLDERS = re.compile(

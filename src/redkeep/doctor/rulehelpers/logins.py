@@ -9,7 +9,7 @@ from hashlib import sha256
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run, parse_acl_list
 from redkeep.doctor.rulehelpers.commands import change_user_commands, login_user_name
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.reasons import LoginRefusalKind
 from redkeep.model.values import Value
 from redkeep.wire.nodedetails import NEEDED_BY_SENTINELS

@@ -5,12 +5,12 @@ from __future__ import annotations
 from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import Connection
 from redkeep.model.finding import listed
-from redkeep.model.memoryuse import LargeKey, MemoryUse, Pattern
-from redkeep.model.sizes import duration, human
+from redkeep.model.memory.contents import LargeKey, MemoryUse, Pattern
 from redkeep.model.troubles import threshold
-from redkeep.model.usage import Connection
+from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.clients import client_groups, is_application, leaking_subscriber
 from redkeep.observe.usage.memory import process_memory
 from redkeep.observe.usage.servertime import categories

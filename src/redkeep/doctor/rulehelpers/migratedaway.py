@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from redkeep.doctor.registry import FindingDraft
 from redkeep.doctor.rulehelpers.containerfixes import definition_of
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Finding
-from redkeep.planning.migration.facts import IMPOSSIBLE_REPLICA_COUNT
-from redkeep.planning.switchover import NOWHERE
+from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.migrate.facts import IMPOSSIBLE_REPLICA_COUNT
 
 #: These matter as long as the server runs. ``server-refuses`` has the finding of ``blocked_by_migration``.
 _STILL_MATTER = ("server-refuses", "no-password", "weak-password", "public-exposure", "wrong-password")

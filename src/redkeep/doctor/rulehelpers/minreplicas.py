@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 
 
 def required_replicas(node: Node) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.planning.identity import recorded_addresses
 
 _ANNOUNCED = "replica-announce-ip"

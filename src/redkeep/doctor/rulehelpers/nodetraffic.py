@@ -19,9 +19,9 @@ from redkeep.doctor.rulehelpers.logins import (
     replication_login_error,
 )
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.nodedetails import AclLogEntry
-from redkeep.model.usage import OWN_NAME, Connection, Usage
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.nodedetails import AclLogEntry
+from redkeep.model.doctor.usage import OWN_NAME, Connection, Usage
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.errorreplies import rising
 from redkeep.observe.usage.servertime import REPLICATION, own_work

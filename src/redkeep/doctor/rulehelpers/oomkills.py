@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.timeline import CHECKED_PERIOD, deaths, seconds_ago
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.logs.timeline import CHECKED_PERIOD, deaths, seconds_ago
 
 #: Maximum time between the kill and the server's start. A later start is not counted as a result of the kill.
 _MAX_RESTART_DELAY_S = 600

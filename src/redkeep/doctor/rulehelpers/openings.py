@@ -8,10 +8,10 @@ from redkeep.doctor.registry import FindingDraft
 from redkeep.doctor.rulehelpers.nodetraffic import NodeTraffic
 from redkeep.doctor.rulehelpers.pasterrors import MIN_ERRORS, RECENT_S
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import Usage
 from redkeep.model.finding import listed
-from redkeep.model.sizes import duration
-from redkeep.model.usage import Usage
+from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups
 
 #: The first message of TLS is longer than this, and has no line end that a server would see.

@@ -19,12 +19,12 @@ from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import ClusterView, SentinelEntry
 from redkeep.model.values import Value
-from redkeep.planning.quorum import votes
-from redkeep.planning.writewarnings import failed_saves
+from redkeep.planning.failover.quorum import votes
+from redkeep.planning.health.writewarnings import failed_saves
 
 #: Sentinel ignores a replica whose link is down for longer than ten times down-after-milliseconds (sentinel.c).
 _MAX_LINK_DOWN_FACTOR = 10

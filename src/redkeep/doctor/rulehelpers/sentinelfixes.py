@@ -15,7 +15,7 @@ from redkeep.doctor.rulehelpers.commands import (
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import SentinelEntry
 

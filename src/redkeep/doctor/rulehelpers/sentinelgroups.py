@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping
 from redkeep.doctor.rulehelpers.addresses import serves_other_hosts
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import SentinelEntry, SentinelPeer
 from redkeep.model.values import Value
-from redkeep.planning.placing.placement import majority
+from redkeep.planning.placement.assignment import majority
 
 #: With fewer Sentinels, no majority is left after one of them fails.
 MIN_SENTINELS = 3

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Node, number
+from redkeep.model.doctor.checkup import Node, number
 from redkeep.model.topology import BAR
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, Visit
+from redkeep.model.doctor.checkup import Checkup, Node, Visit
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import Address
 

@@ -9,7 +9,7 @@ from redkeep.doctor.rulehelpers.startcommands import MakeCommands
 from redkeep.doctor.rulehelpers.unitfaults import drop_in_command
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.loadfailure import MODULE_DATA
+from redkeep.model.datafiles.loadfailure import MODULE_DATA
 
 _START_EMPTY = tr(
     "If it has a replica, promote that first, or the replica loses its keys too. These commands keep the file, and "

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable
 
 from redkeep.doctor.rulehelpers.unitfaults import drop_in_command
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.doctor.nodedetails import ServerLog
 
 #: The texts that a pattern of ``known_causes`` captured in the log.
 Groups = tuple[str, ...]

@@ -13,8 +13,8 @@ from redkeep.doctor.rulehelpers.startcommands import MakeCommands, allow_socket
 from redkeep.doctor.rulehelpers.unitfaults import StartFailure, unit_fault
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.container import Container
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.containers.container import Container
+from redkeep.model.doctor.nodedetails import ServerLog
 
 #: Log text that is safe to put into a command.
 _SAFE_IN_COMMAND = re.compile(r"[\w./:*-]*", re.ASCII)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 
 #: The rule failover-slow reports a failure detection time above this limit.

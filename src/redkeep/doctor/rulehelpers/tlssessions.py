@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from redkeep.doctor.rulehelpers.commands import set_on_each
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 
 
 def caching_opens_bus(node: Node) -> bool:

@@ -6,7 +6,7 @@ import re
 import shlex
 
 from redkeep.messages import tr
-from redkeep.model.nodedetails import ServerLog
+from redkeep.model.doctor.nodedetails import ServerLog
 from redkeep.model.values import Value
 
 #: Exit statuses of systemd.exec(5), with which the server's program was never started.

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.health import Condition
 from redkeep.model.troubles import PROXY_KINDS

@@ -29,7 +29,7 @@ These things hold for every fix, and tests/live/doctor/advice.py asserts them fo
   ``save_commands``. The paths of a node with a ``container`` are not those of its host.
 - The fixes work in the printed order. A fix that changes the login belongs in ``_CHANGE_THE_LOGIN`` of doctor/order.py.
 
-Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
+Rules do no I/O. ``Checkup`` (model/doctor/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/nodedetails.py.
 
 A rule's test (tests/live/doctor/test_rules_*.py) causes the problem on real servers (see tests/live/deployments.py),
@@ -65,11 +65,11 @@ from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr, with_translation
 from redkeep.messages.columns import join_lines
-from redkeep.model.checkup import Checkup
-from redkeep.model.endoflife import TABLE_DATE
+from redkeep.model.doctor.checkup import Checkup
+from redkeep.model.engine.endoflife import TABLE_DATE
 from redkeep.model.finding import Command, Finding, Report, fix_lines
 from redkeep.model.health import Health
-from redkeep.model.updates import Updates
+from redkeep.model.updates.fixes import Updates
 from redkeep.model.values import Value
 from redkeep.observe.containerfacts import container_name
 from redkeep.observe.usage.summary import summary_line

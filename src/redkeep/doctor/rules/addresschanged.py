@@ -13,9 +13,9 @@ from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 
 
 @rule("alerts-failing", "warning")

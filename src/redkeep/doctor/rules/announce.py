@@ -24,12 +24,12 @@ from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refus
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
+from redkeep.model.doctor.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import BUS_OFFSET, Address
 from redkeep.observe.advertised import AdvertisedAddress, advertised_addresses, live_addresses
-from redkeep.planning.placing.probes import HERE, THE_HOSTS
+from redkeep.planning.network.probes import HERE, THE_HOSTS
 
 #: One wrong address can come from a replica, a Sentinel, a Cluster node or a Sentinel's entry, so all repairs are tried.
 _REPAIRS = (repair_replicas, repair_sentinels, repair_cluster_nodes, monitor_usable_address)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import BackupTimes, Checkup
+from redkeep.model.doctor.checkup import BackupTimes, Checkup
 from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes, where_to_look
 
 

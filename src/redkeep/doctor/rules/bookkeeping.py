@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.memoryusers import subscriptions_text, tracking_text
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 
 
 @rule("subscriptions-leaking", "warning", needs=("load",))

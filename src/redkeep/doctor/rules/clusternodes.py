@@ -16,7 +16,7 @@ from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import BUS_OFFSET, Address
 

@@ -25,7 +25,7 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges
 from redkeep.observe.clusterlines import cluster_members

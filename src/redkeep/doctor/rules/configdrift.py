@@ -16,8 +16,8 @@ from redkeep.doctor.rulehelpers.settingdifferences import (
 )
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.engine import immutable_settings
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.engine.versions import immutable_settings
 from redkeep.model.finding import Command, listed
 
 #: Tolerance for comparing uptime with file times: both are in whole seconds.

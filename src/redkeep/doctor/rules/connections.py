@@ -8,9 +8,9 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_and_save
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node
+from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS, Checkup, Node
 from redkeep.model.topology import Unreachable
-from redkeep.planning.clientlimit import describe_top_client
+from redkeep.planning.health.clientlimit import describe_top_client
 
 
 @rule("maxclients-reached", "error")

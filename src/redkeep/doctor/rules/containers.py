@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 
 
 @rule("containers-blocked", "warning")

@@ -17,8 +17,8 @@ from redkeep.doctor.rulehelpers.containerfixes import (
 )
 from redkeep.doctor.rulehelpers.settingdifferences import values_in_file
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 

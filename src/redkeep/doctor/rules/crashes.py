@@ -10,12 +10,12 @@ from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.failovers import Failover, failovers
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.failover.pastfailovers import Failover, failovers
 from redkeep.model.finding import by_key, listed
-from redkeep.model.serverlog import DEATHS, LogEvent
-from redkeep.model.sizes import duration
-from redkeep.model.timeline import CHECKED_PERIOD, deaths, seconds_ago, unexplained_start
+from redkeep.model.logs.serverlog import DEATHS, LogEvent
+from redkeep.model.logs.timeline import CHECKED_PERIOD, deaths, seconds_ago, unexplained_start
+from redkeep.model.typed.sizes import duration
 
 #: With less free space, the disk counts as the cause of a crash.
 _FULL_DISK_BYTES = 16 << 20

@@ -9,7 +9,7 @@ from redkeep.doctor.rulehelpers.commands import cli, snapshot_caveat
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.observe.usage.summary import replaced_primaries
 
 

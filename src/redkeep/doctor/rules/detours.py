@@ -8,10 +8,10 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import listens_beyond_loopback, vantage_text
 from redkeep.doctor.rulehelpers.commands import config_file_of
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import listed
-from redkeep.model.privateranges import is_loopback
-from redkeep.planning.placing.probes import HERE
+from redkeep.model.network.privateranges import is_loopback
+from redkeep.planning.network.probes import HERE
 
 
 @rule("reached-by-ssh", "warning")

@@ -10,10 +10,10 @@ from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.usagetexts import short_time
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, number
+from redkeep.model.doctor.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.sizes import duration, human
 from redkeep.model.troubles.fullness import needed_on_disk
+from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.bottlenecks import waits_for_disk
 from redkeep.observe.usage.servertime import busy_share
 

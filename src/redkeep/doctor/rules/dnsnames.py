@@ -8,7 +8,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import listed
 
 

@@ -1,4 +1,4 @@
-"""Rules on the proxies of ``endpoint:``. ``run/health/proxies.py`` judges them, for ``redkeep status`` too."""
+"""Rules on the proxies of ``endpoint:``. ``run/health/endpoint.py`` judges them, for ``redkeep status`` too."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rules.health import advised_fix
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import listed
 from redkeep.model.troubles import PROXY_KINDS
 

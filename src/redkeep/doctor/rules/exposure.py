@@ -22,10 +22,10 @@ from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lo
 from redkeep.doctor.rulehelpers.tlssessions import caching_opens_bus, closed_bus_fix
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
-from redkeep.model.privateranges import is_public
+from redkeep.model.network.privateranges import is_public
 from redkeep.model.topology import Address
 
 

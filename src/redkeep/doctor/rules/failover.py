@@ -37,9 +37,9 @@ from redkeep.doctor.rulehelpers.timeouts import (
 )
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.privateranges import is_loopback
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.observe.containerfacts import container_name
 
 #: A Sentinel pings each server at this interval.

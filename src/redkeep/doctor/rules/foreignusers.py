@@ -10,9 +10,9 @@ from redkeep.doctor.rulehelpers.commands import cli, save_users_commands
 from redkeep.doctor.rulehelpers.logins import acl_users
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup
+from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.foreignusers import dangers
+from redkeep.planning.accounts.foreignusers import dangers
 from redkeep.planning.hostfiles.acl import unmanaged_users
 
 

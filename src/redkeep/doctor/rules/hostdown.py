@@ -41,14 +41,14 @@ from redkeep.doctor.rulehelpers.startadvice import (
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.sizes import duration
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, SentinelEntry
-from redkeep.planning.quorum import votes
-from redkeep.planning.recovery import waits_in_cluster
-from redkeep.planning.writewarnings import refusals
+from redkeep.model.typed.sizes import duration
+from redkeep.planning.failover.quorum import votes
+from redkeep.planning.failover.recovery import waits_in_cluster
+from redkeep.planning.health.writewarnings import refusals
 
 
 @rule("host-down", "error")

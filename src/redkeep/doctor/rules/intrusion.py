@@ -10,9 +10,9 @@ from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.doctor.rulehelpers.intrusionsigns import signs_in_settings
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import listed
-from redkeep.model.privateranges import is_public
+from redkeep.model.network.privateranges import is_public
 from redkeep.model.topology import Address, NodeView
 
 #: A crontab line: a schedule (five fields with a star, or @daily and the like), then a download, shell or decoder.

@@ -16,11 +16,11 @@ from redkeep.doctor.rulehelpers.usagetexts import (
     top_command,
 )
 from redkeep.messages import tr, tr_in
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.usage import KeyUse, Usage
 from redkeep.model.finding import by_key, listed
-from redkeep.model.sizes import human
 from redkeep.model.slots import key_slot
-from redkeep.model.usage import KeyUse, Usage
+from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.bottlenecks import (
     SATURATED,
     expensive_command,

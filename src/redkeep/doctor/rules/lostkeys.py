@@ -11,11 +11,11 @@ from redkeep.doctor.rulehelpers.memoryusers import largest_user
 from redkeep.doctor.rulehelpers.risingerrors import clients_of
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.nodedetails import FLUSH
-from redkeep.model.sizes import duration, human
-from redkeep.model.timeline import client_of, flushes
-from redkeep.model.usage import Usage, counter
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.nodedetails import FLUSH
+from redkeep.model.doctor.usage import Usage, counter
+from redkeep.model.logs.timeline import client_of, flushes
+from redkeep.model.typed.sizes import duration, human
 
 #: Maximum age of a flush that is reported although the server has keys again.
 _RECENT_S = 900

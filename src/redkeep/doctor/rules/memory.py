@@ -19,13 +19,13 @@ from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
 from redkeep.doctor.rulehelpers.usagetexts import keys_command
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import listed
-from redkeep.model.sizes import duration, human
-from redkeep.model.timeline import deaths
+from redkeep.model.logs.timeline import deaths
 from redkeep.model.topology import NodeView
 from redkeep.model.troubles.fullness import can_evict, counted_memory, is_memory_low, key_counts
-from redkeep.planning.budget import FRAGMENTATION, QUIET, SERVICES_BYTES, host_needs, room_for_data
+from redkeep.model.typed.sizes import duration, human
+from redkeep.planning.memory.budget import FRAGMENTATION, QUIET, SERVICES_BYTES, host_needs, room_for_data
 
 #: At this fraction of maxmemory or more, a server counts as full if it has already refused a write.
 _FULL = 0.95

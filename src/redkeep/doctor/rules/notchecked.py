@@ -9,11 +9,11 @@ from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.doctor.rulehelpers.admission import is_meant_to_fail
 from redkeep.messages import tr, tr_in
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.topology import Unreachable
 from redkeep.observe.usage.culprits import HOT_KEYS
-from redkeep.planning.placing.probes import HERE
+from redkeep.planning.network.probes import HERE
 
 NOT_CHECKED = "not-checked"
 

@@ -1,4 +1,4 @@
-"""The rule on data files that a server has not loaded. ``model/unloaded.py`` finds them."""
+"""The rule on data files that a server has not loaded. ``model/datafiles/unloadedkeys.py`` finds them."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import login_user_name, on_host, tls_options
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.datafiles.unloadedkeys import unloaded_files
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
-from redkeep.model.unloaded import unloaded_files
 from redkeep.observe.containerfacts import container_name
 
 

@@ -11,10 +11,10 @@ from redkeep.doctor.rulehelpers.containerfixes import definition_of, recreation_
 from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand, InspectedHost, inspected_hosts
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.sizes import human
-from redkeep.planning.placing.preflight import clock_skew
+from redkeep.model.typed.sizes import human
+from redkeep.planning.placement.preflight import clock_skew
 
 #: Minimum swap use of a server to report. Less is usually memory that the server never needs again.
 _MIN_SWAP_BYTES = 4 * 1024**2

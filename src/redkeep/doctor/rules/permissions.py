@@ -14,13 +14,13 @@ from redkeep.doctor.rulehelpers.nodetraffic import NodeTraffic
 from redkeep.messages import tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.commands import commands_in
 from redkeep.model.deploymentfile.accounts import Account
 from redkeep.model.deploymentfile.application import alternative_to
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.nodedetails import AclLogEntry
+from redkeep.model.doctor.usage import OWN_NAME
+from redkeep.model.engine.commands import commands_in
 from redkeep.model.finding import Severity, by_key, listed
-from redkeep.model.nodedetails import AclLogEntry
-from redkeep.model.usage import OWN_NAME
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.servertime import categories
 

@@ -25,13 +25,13 @@ from redkeep.doctor.rulehelpers.startcommands import (
 )
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.container import Container
+from redkeep.model.containers.container import Container
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.engine.process import Disk
 from redkeep.model.finding import Command
-from redkeep.model.process import Disk
-from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
-from redkeep.planning.writewarnings import failed_saves
+from redkeep.model.typed.sizes import duration, human
+from redkeep.planning.health.writewarnings import failed_saves
 
 #: A disk with less free space counts as full.
 _MIN_FREE_BYTES = 1024**2

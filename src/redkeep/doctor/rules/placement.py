@@ -10,10 +10,10 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.observe.containerfacts import container_name
-from redkeep.planning.placing.placement import majority
+from redkeep.planning.placement.assignment import majority
 
 
 def _host_or_zone(checkup: Checkup, node: Node, scope: str) -> str:

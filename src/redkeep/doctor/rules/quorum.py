@@ -14,10 +14,10 @@ from redkeep.doctor.rulehelpers.sentinelfixes import quorum_fix, sentinels_by_ap
 from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import votes
+from redkeep.planning.failover.quorum import votes
+from redkeep.planning.placement.assignment import majority
 
 
 @rule("quorum-too-low", "warning", needs=("sentinel",))

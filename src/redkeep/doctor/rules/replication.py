@@ -16,12 +16,12 @@ from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import Severity, by_key, listed
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.sizes import duration, human
+from redkeep.model.network.privateranges import is_loopback
+from redkeep.model.network.transfer import sync_transfer
 from redkeep.model.topology import Address, NodeView, ReplicaLine
-from redkeep.model.transfer import sync_transfer
+from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.replicationrate import BACKLOG_S, MAX_LAG_BYTES, write_rate
 
 

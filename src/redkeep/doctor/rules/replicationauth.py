@@ -40,7 +40,7 @@ from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import NodeView
 from redkeep.observe.usage.servertime import REPLICATION

@@ -17,10 +17,10 @@ from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_finding
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.engine.process import ProcessFacts
 from redkeep.model.finding import by_key, listed
-from redkeep.model.process import ProcessFacts
-from redkeep.model.sizes import duration
+from redkeep.model.typed.sizes import duration
 
 #: Time allowed for a failover after the failure is detected. A restart after this time is safe.
 _ELECTION_S = 5.0

@@ -28,11 +28,11 @@ from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
 from redkeep.messages import tr, tr_in, trn
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.commands import commands_in
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.engine.commands import commands_in
 from redkeep.model.finding import Command, Severity, listed
-from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
+from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.errorreplies import rising
 
 

@@ -9,11 +9,11 @@ from redkeep.doctor.rulehelpers.commands import cli, set_and_save
 from redkeep.doctor.rulehelpers.tlssessions import caching_opens_bus, closed_bus_fix
 from redkeep.doctor.rules.sharedfiles import shared_config_files
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.commands import commands_in
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import counter
+from redkeep.model.engine.commands import commands_in
 from redkeep.model.finding import listed
-from redkeep.model.sizes import human
-from redkeep.model.usage import counter
+from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.clients import client_groups, recent_clients
 
 #: An append-only file is too large from this size, if it is also this many times the size of the data.

@@ -8,7 +8,7 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key, listed
 
 #: A server with a lower process ID is taken to run in a container, where equal paths are different files.

@@ -10,11 +10,11 @@ from redkeep.doctor.rulehelpers.commands import change_user_commands
 from redkeep.doctor.rulehelpers.nodetraffic import MOVE_FEWER_KEYS, MOVES_KEYS
 from redkeep.doctor.rulehelpers.usagetexts import channels_text, fits, keys_text, per_second, short_time
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.nodedetails import SlowCommand
+from redkeep.model.doctor.usage import KeyUse, Usage
 from redkeep.model.finding import by_key
-from redkeep.model.nodedetails import SlowCommand
-from redkeep.model.sizes import duration
-from redkeep.model.usage import KeyUse, Usage
+from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.bottlenecks import (
     RECENT_S,
     blocking_calls,

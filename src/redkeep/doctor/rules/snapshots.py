@@ -9,10 +9,10 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.risingerrors import clients_of
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.sizes import duration, human
-from redkeep.model.timeline import started_at
-from redkeep.model.usage import Usage
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import Usage
+from redkeep.model.logs.timeline import started_at
+from redkeep.model.typed.sizes import duration, human
 
 #: The shortest interval of the engines' default save points is 60 s.
 _OFTEN_S = 45

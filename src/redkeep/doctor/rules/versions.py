@@ -11,9 +11,9 @@ from redkeep.doctor.rulehelpers.migratedaway import is_migrated_away
 from redkeep.install import bundled
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.engine import EngineRequest
-from redkeep.model.engineverdict import Verdict, judge
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.engine.verdict import Verdict, judge
+from redkeep.model.engine.versions import EngineRequest
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import NodeView
 

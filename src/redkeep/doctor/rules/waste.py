@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator, Mapping
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.usagetexts import measured, per_second
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup
-from redkeep.model.sizes import human
-from redkeep.model.usage import Usage
+from redkeep.model.doctor.checkup import Checkup
+from redkeep.model.doctor.usage import Usage
+from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.bottlenecks import expensive_command
 from redkeep.observe.usage.clients import senders
 from redkeep.observe.usage.servertime import (

@@ -71,7 +71,7 @@ judge_disk() {
     echo "disk-full $HOST $1 $2"
 }
 
-# judge_host_memory LINES: those of read_programs. planning/budget.py has the same rule.
+# judge_host_memory LINES: those of read_programs. planning/memory/budget.py has the same rule.
 judge_host_memory() {
     local kind first second total=0 servers=0 largest=0 others=0 program='' at_most=0 free needed
     while read -r kind first second; do

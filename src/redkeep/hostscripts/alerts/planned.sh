@@ -1,6 +1,6 @@
 # ---------------------------------------------------------------- Redkeep's own changes are no news
 
-# No planned step takes longer (_RETURN_LIMIT in run/steps/reboot.py). After this time, the same news is sent anyway.
+# No planned step takes longer (_RETURN_LIMIT in run/steps/restarts/reboot.py). After this time, the same news is sent anyway.
 HOLD_SECONDS=600
 
 # The other commands stop no server and change no role.

@@ -129,7 +129,7 @@ time_before() {
     { echo '#TS:0' && head -c "$2" "$1"; } | grep -aoE '^#TS:[0-9]{1,10}' | tail -n 1 | cut -d : -f 2
 }
 
-# keep_damaged FROM ERROR: links the data files into kept/ID, with a record that model/kept.py reads. Prints the ID.
+# keep_damaged FROM ERROR: links the data files into kept/ID, with a record that model/copies/kept.py reads. Prints the ID.
 # Writes since the Unix time FROM might be missing; it is empty if unknown.
 keep_damaged() {
     local id

@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- the seconds of FLUSHALL and FLUSHDB
-# model/flushes.py reads the lines SECOND COMMAND, and SECOND OWN.
+# model/backup/flushes.py reads the lines SECOND COMMAND, and SECOND OWN.
 # A server writes #TS:SECOND before the first command of each second.
 
 MAX_FLUSHES=100

@@ -3,7 +3,7 @@
 #include lib/modules.sh
 
 # modules_in INFO: prints NAME=VERSION for each module of the open node, on one line. Leaves out BUILT_IN of
-# model/modules.py. Without the key "modules", it prints nothing: an engine can have built-in modules that we do not know.
+# model/modules/installed.py. Without the key "modules", it prints nothing: an engine can have built-in modules that we do not know.
 modules_in() {
     if [ -z "$(module_lines "$BASE/$PORT")" ]; then return 0; fi
     sed -n 's/^module:name=\([^,]*\),ver=\(-\{0,1\}[0-9]\{1,10\}\).*/\1,\2/p' <<<"$1" | sed '/^\(vectorset\|lua\),/d' |

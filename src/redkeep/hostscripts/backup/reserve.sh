@@ -3,7 +3,7 @@
 # backup/loading-PID-MIB, which it keeps locked until it ends. Those of all deployments on the host count.
 
 # has_memory_for MIB [RESERVED_MIB]: whether a temporary server can load that much. hosts.py takes both numbers from
-# planning/budget.py.
+# planning/memory/budget.py.
 has_memory_for() {
     local available
     available=$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' "${MEMINFO:-/proc/meminfo}")

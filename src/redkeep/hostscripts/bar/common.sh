@@ -1,6 +1,6 @@
 # ---------------------------------------------------------------- a restarted replica stays out of the Sentinels' elections
 # Its primary may have accepted writes while it was down, and may still return with them. So the gate starts it "barred",
-# with replica-priority 0, until it has synced (gate.sh). For a Cluster, see cluster.sh. planning/awaiting.py reports it.
+# with replica-priority 0, until it has synced (gate.sh). For a Cluster, see cluster.sh. planning/copies/awaiting.py reports it.
 #
 # A second setting, which has no effect outside a Cluster, tells this bar from a priority that a person has set.
 # outdated.sh and redkeep promote reset that setting to take the bar over.

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints which HAProxy is installed, and what the proxy in FOLDER reports at STATE_ADDRESS. Changes nothing.
-# APT_STATE exists while an installation is half done. run/proxies.py parses the output.
+# APT_STATE exists while an installation is half done. run/endpoint.py parses the output.
 #include endpoint/process.sh
 
 echo @programs

@@ -1,4 +1,4 @@
-# Docker, and the bridges on which containers can be. model/containers.py reads these lines:
+# Docker, and the bridges on which containers can be. model/containers/bridges.py reads these lines:
 #   docker                  Docker is installed
 #   bridge NAME PORT...     a bridge, and the interfaces in it
 #   other NAME              an interface that is no bridge, and no end of a container's veth pair

@@ -1,5 +1,5 @@
 #!/bin/sh
-# What keeps this host's programs from its servers, for model/clientside.py. PORTS has the servers' TCP ports, and the
+# What keeps this host's programs from its servers, for model/doctor/clientside.py. PORTS has the servers' TCP ports, and the
 # arguments are their Unix sockets. Fields are separated by tabs:
 #   range COUNT                  the number of local ports
 #   ports PORT HELD CLOSED       the local ports that connections to one address hold, and those of them in TIME_WAIT

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the FILE of a CONTAINER, for hosts/containerlogins.py. TOOL is docker or podman.
+# Prints the FILE of a CONTAINER, for hosts/containers/logins.py. TOOL is docker or podman.
 export PATH="$PATH:/usr/local/bin:/snap/bin"
 text=$(timeout 20 "$TOOL" cp -L "$CONTAINER:$FILE" - 2>/dev/null | tar -xO 2>/dev/null | head -c 1000000)
 if [ -z "$text" ]; then # `cp` reads no tmpfs, which has the secrets of a Swarm

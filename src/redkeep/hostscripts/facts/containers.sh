@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the state and log of each stopped container that seems to contain Redis or Valkey, for hosts/containers.py.
+# Prints the state and log of each stopped container that seems to contain Redis or Valkey, for hosts/containers/stopped.py.
 # A container in a restart loop runs for moments, so this also prints the running ones that were restarted.
 # The output of each container starts with a line of the variable MARK, the tool, and the Unix time.
 export PATH="$PATH:/usr/local/bin:/snap/bin"

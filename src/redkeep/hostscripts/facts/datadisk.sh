@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # The part of host.sh about DATA_DIR (empty if the deployment file has none), and about where the servers' data is now.
-# hosts/datadisk.py parses it. Tabs separate the fields.
+# hosts/facts/datadisk.py parses it. Tabs separate the fields.
 #include lib/datadisk.sh
 
 echo @places; for d in "$BASE"/[0-9]*/data; do

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lists the data files in the present folder, for hosts/datafiles.py. The arguments are PID and further names of files.
+# Lists the data files in the present folder, for hosts/facts/datafiles.py. The arguments are PID and further names of files.
 # processes.sh runs this script as the server's user, who could have made a file a link.
 #include lib/clock.sh
 #include aof/layout.sh

@@ -1,12 +1,12 @@
 #!/bin/sh
 # Prints the facts about a host that planning needs, and changes nothing. Each line @NAME starts a section of the output,
-# which hosts/facts.py parses. A missing tool leaves its section empty. Files are read with shell builtins where
+# which hosts/facts/host.py parses. A missing tool leaves its section empty. Files are read with shell builtins where
 # possible, because starting processes is the main cost on a small host.
 #
 # Variables: BASE, NAME, DATA_DIR, OPERATOR_LOCK, SERVER_USER, MAY_USE_SYSTEMD, TABLE, TABLE_AS_LOADED, WITH_FIREWALLS,
 # KERNEL_KB.
 # Lists: KERNEL_FILES, FILES, PRESENT, UNITS, FOLDERS.
-# KEPT_QUERY is the command that lists the kept copies (hosts/keptcopies.py). SUSPECTS is the text of suspects.sh.
+# KEPT_QUERY is the command that lists the kept copies (hosts/facts/keptcopies.py). SUSPECTS is the text of suspects.sh.
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 
 #include firewall/read.sh

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints where a host's servers listen, for hosts/listening.py. Only root sees the processes of other users in ss.
+# Prints where a host's servers listen, for hosts/facts/listening.py. Only root sees the processes of other users in ss.
 export PATH="$PATH:/usr/sbin:/sbin"
 echo @address; ip -o route get 192.0.2.1 2>/dev/null; ip -o addr show 2>/dev/null
 echo @listen; ss -ltnp 2>/dev/null | grep '^LISTEN '

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints, twice and one second apart, the kernel's counters that show why processes did not run. For hosts/pressure.py.
+# Prints, twice and one second apart, the kernel's counters that show why processes did not run. For hosts/facts/pressure.py.
 # The arguments are the servers' process IDs. Each line is PATH:TEXT, and the line @look starts each reading.
 look() { # PID...
     echo @look

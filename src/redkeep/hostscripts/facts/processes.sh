@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints facts about running servers, for hosts/processes.py. Each line @NAME starts a section of the output.
+# Prints facts about running servers, for hosts/facts/processes.py. Each line @NAME starts a section of the output.
 #
 # The arguments are the servers' process IDs. Lists: CONFIG_FILES and SNAPSHOTS (each word is PID:PATH), FOLDERS, EXECUTABLES.
 # READ_CONFIG_FILES is the text of configfiles.sh, and LIST_DATA_FILES that of datafiles.sh.

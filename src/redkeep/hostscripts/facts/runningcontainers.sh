@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints all running containers, and the Redis and Valkey processes, for hosts/runningcontainers.py:
+# Prints all running containers, and the Redis and Valkey processes, for hosts/containers/running.py:
 #   container TOOL NAMESPACE JSON     the output of `inspect`, after the container's mount namespace
 #   server PID NAMESPACE TITLE
 #   failed TOOL                       the tool is there, and does not answer

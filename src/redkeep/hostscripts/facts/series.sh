@@ -1,5 +1,5 @@
 # The series of the server's package, and whether the distribution's own server uses that package. Part of host.sh;
-# model/hostseries.py reads the lines.
+# model/updates/hostseries.py reads the lines.
 
 has_own_server() { # FLAVOR
     for link in /etc/systemd/system/*.wants/"$1"-server*.service /etc/systemd/system/*.wants/"$1"-sentinel*.service; do

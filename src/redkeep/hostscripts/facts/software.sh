@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints the packages of the programs that the units with the pattern UNITS run, what the package lists offer for
-# them, and whether the host wants a reboot. Changes nothing, and uses no network. hosts/software.py parses the output.
+# them, and whether the host wants a reboot. Changes nothing, and uses no network. hosts/facts/software.py parses the output.
 #include lib/asuser.sh
 
 # shellcheck disable=SC2046,SC2086 # patterns, and no program has a space in its path

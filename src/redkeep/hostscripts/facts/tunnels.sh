@@ -1,4 +1,4 @@
-# Tunnels, and the services that take them down when the host stops. model/tunnel.py reads these lines:
+# Tunnels, and the services that take them down when the host stops. model/network/tunnel.py reads these lines:
 #   INTERFACE reaches NETWORK    an address of the tunnel, or a route through it
 #   INTERFACE unit UNIT          a service that owns or names it
 #   INTERFACE late UNIT          the same, but it starts after the servers' target, so no server can start after it

@@ -1,4 +1,4 @@
-# Whether the host's own updater reboots it, and when. Part of host.sh; model/ownupdater.py reads the lines.
+# Whether the host's own updater reboots it, and when. Part of host.sh; model/window/ownupdater.py reads the lines.
 
 timer_settings() { systemctl cat "$1" | grep -E '^ *(OnCalendar|RandomizedDelaySec)='; }
 

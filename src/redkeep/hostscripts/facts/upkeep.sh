@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints what speaks against an installation, a restart or a reboot. Changes nothing. hosts/upkeep.py parses the output.
+# Prints what speaks against an installation, a restart or a reboot. Changes nothing. hosts/facts/upkeep.py parses the output.
 # PROGRAM is the server, if it comes from a package, and OWN_UNITS are the distribution's units for it. With TENANTS, it
 # also lists what a reboot would take down. NOTE is the file with what ran before the last reboot.
 PATH=$PATH:/usr/sbin:/sbin:/snap/bin

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Part of facts/host.sh: prints the rules of the host's own firewall, which hosts/firewalls.py parses. Needs root.
+# Part of facts/host.sh: prints the rules of the host's own firewall, which hosts/facts/firewalls.py parses. Needs root.
 # A firewall that is stopped counts too if it starts at boot. Variable: BASE.
 #include firewall/tools.sh
 

@@ -80,7 +80,7 @@ wait_for_address() {
     local logged=false
     [ -n "${OWN_ADDRESSES-}" ] || return 0
     until is_member; do
-        echo address >gate.waits # for hosts/facts.py and backup/main.sh
+        echo address >gate.waits # for hosts/facts/host.py and backup/main.sh
         $logged || log "waiting: $NOT_MEMBER, so it is a copy of a host, or its address has changed. Correct the deployment" \
             "file and run redkeep apply, or, if this machine is the member: touch $PWD/start-anyway"
         logged=true

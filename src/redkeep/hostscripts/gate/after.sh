@@ -120,7 +120,7 @@ has_all_writes() {
 
 # abort_stuck_failover: aborts a switchover (FAILOVER TO) whose candidate has died.
 # The timeout of FAILOVER TO stops applying once the old primary has become a replica. If the candidate dies at that
-# moment, no server accepts writes until the failover is aborted. Redkeep (run/steps/switchover.py) might have
+# moment, no server accepts writes until the failover is aborted. Redkeep (run/steps/failover/switchover.py) might have
 # exited by then, so this host aborts it: at once if the candidate refuses connections, otherwise after 30 s.
 abort_stuck_failover() {
     local info since=0

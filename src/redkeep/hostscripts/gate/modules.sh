@@ -24,7 +24,7 @@ write_modules() {
 }
 
 # lacked_module SIZE: true if the last SIZE bytes of the log show that a module was missing. The files are then intact.
-# model/loadfailure.py has the same errors.
+# model/datafiles/loadfailure.py has the same errors.
 lacked_module() {
     tail -c "$1" server.log | grep -qaE "The RDB file contains (AUX )?module data I can't load|Unknown command '[[:alnum:]_]{2,}\.[[:alnum:]_.]+'"
 }

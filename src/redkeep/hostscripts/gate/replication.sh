@@ -32,7 +32,7 @@ was_promoted() {
 }
 
 # wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
-# candidate (switchover/main.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
+# candidate (switchover/main.sh and run/steps/failover/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
 # promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
@@ -141,7 +141,7 @@ lacks_majority() {
 
 # wait_for_hosts WHY: delays the start because hosts are missing. Exits with 1 once the gate has run for 60 s.
 wait_for_hosts() {
-    echo majority >gate.waits # for hosts/facts.py
+    echo majority >gate.waits # for hosts/facts/host.py
     delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
 }

@@ -29,7 +29,7 @@ was_stopped_for() {
     ((named <= stopped && stopped <= named + 15 && $(now) <= named + 60))
 }
 
-# start_refilled: the first start of the new primary of a shard that has lost all copies (planning/refill.py). Its files
+# start_refilled: the first start of the new primary of a shard that has lost all copies (planning/backup/refill.py). Its files
 # from the backup store, if any, wait in .redkeep-staged. In a Cluster, the mark stays until it owns its hash slots.
 start_refilled() {
     local file

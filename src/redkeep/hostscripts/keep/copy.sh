@@ -29,7 +29,7 @@ keep_copy() (
 )
 
 # write_record FOLDER REASON FROM UNTIL kept|none [LINES]: says that writes between these Unix times might be missing. An
-# empty FROM means unknown. After a failure, there is no record. hosts/keptcopies.py reads it.
+# empty FROM means unknown. After a failure, there is no record. hosts/facts/keptcopies.py reads it.
 write_record() (
     time=$(now)
     # On a full disk, printf can succeed and leave the file empty.

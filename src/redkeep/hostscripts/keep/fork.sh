@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- where the history of a former primary has forked
-# An append-only file has times, but no offsets. K_MARKS relates the two. model/kept.py judges the result.
+# An append-only file has times, but no offsets. K_MARKS relates the two. model/copies/kept.py judges the result.
 
 MAX_MARKS=30
 

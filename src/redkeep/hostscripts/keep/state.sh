@@ -11,7 +11,7 @@
 #   K_PRIMARY   the server that this one follows, as HOST,PORT
 #   K_REPLICAS  HOST,PORT=TIME for each replica: when it was last seen with a working link, however far behind
 #   K_CONFIRMED HOST,PORT=TIME for each replica: it has confirmed all writes up to that time
-#   K_HEARD     for a replica, ID,OFFSET,TIME of its primary at the last looks, the newest first; model/dataage.py reads it
+#   K_HEARD     for a replica, ID,OFFSET,TIME of its primary at the last looks, the newest first; model/copies/dataage.py reads it
 #   K_CURRENT   for a replica, a time up to which it had all writes of its primary
 #   K_LINEAGE   the replication ID at the last look, the ID before it, and the offset at which that has ended
 #   K_POSITIONS OFFSET+SIZE of the append-only file at the last looks, the newest first (keep/position.sh)

@@ -1,4 +1,4 @@
-# list.sh FOLDER...: prints what the servers' folders kept/ hold, for hosts/keptcopies.py. Changes nothing.
+# list.sh FOLDER...: prints what the servers' folders kept/ hold, for hosts/facts/keptcopies.py. Changes nothing.
 # Runs as the servers' user. It starts two processes at most, because every `redkeep status` runs it.
 #include aof/layout.sh
 

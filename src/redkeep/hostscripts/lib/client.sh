@@ -58,7 +58,7 @@ fi
 #include lib/replies.sh
 
 # read_port PORT TLS: sets VALUE to the server's TLS port if TLS is not empty, and else to its clear port. They differ
-# only in a deployment that got TLS later (model/tlsstage.py), where PORT_PAIRS has the words CLEAR_PORT,TLS_PORT.
+# only in a deployment that got TLS later (model/network/tlsstage.py), where PORT_PAIRS has the words CLEAR_PORT,TLS_PORT.
 read_port() {
     local pair
     VALUE=$1

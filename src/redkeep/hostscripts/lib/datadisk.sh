@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # With data_dir, a server's folder NODE/data is a link to DATA_DIR/NAME/PORT/data, and the file NODE/disk has the mount
-# point of that disk. Root owns NODE and DATA_DIR/NAME/PORT. planning/datadisk.py decides where the data belongs.
+# point of that disk. Root owns NODE and DATA_DIR/NAME/PORT. planning/datafiles/datadisk.py decides where the data belongs.
 
 is_on_data_disk() { [ -L "$1/data" ] && [ -f "$1/disk" ]; } # NODE
 

@@ -1,6 +1,6 @@
 # ---------------------------------------------------------------- who holds this host's memory
 
-# read_programs [PROC]: prints these lines, in KiB. model/programs.py reads them.
+# read_programs [PROC]: prints these lines, in KiB. model/memory/otherprograms.py reads them.
 #   total KB, available KB    from /proc/meminfo
 #   passing KB                at most this is held by saves, backups and jobs
 #   servers SUM LARGEST       the servers and Sentinels of all deployments, without the children that save

@@ -9,7 +9,7 @@ ask_port() {
     timeout 8 bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "$3" >&3 && head -c 2000 <&3' bash "$@" 2>/dev/null
 }
 
-# host_gateway: prints the address that containers get for host-gateway, as parse_containers in model/containers.py does.
+# host_gateway: prints the address that containers get for host-gateway, as parse_containers in model/containers/bridges.py does.
 # Prints nothing while Docker has no bridge.
 host_gateway() {
     {

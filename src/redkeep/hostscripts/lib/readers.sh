@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- readers.sh: clients that wait in a blocking command
-# The same rule as in run/blockedreaders.py, which says why their connections are closed before a change of roles.
+# The same rule as in run/replication/blockedreaders.py, which says why their connections are closed before a change of roles.
 
 # find_readers CLIENT_LIST: sets the array READERS to their IDs. Starts no process if there are none.
 find_readers() {

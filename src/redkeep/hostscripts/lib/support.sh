@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Who publishes the fixes of a package, and until when, as this host knows it. model/process.py has the words.
+# Who publishes the fixes of a package, and until when, as this host knows it. model/engine/process.py has the words.
 
 # ubuntu_component PACKAGE LISTS: prints nothing without Ubuntu's lists. Those of universe are too large to search.
 ubuntu_component() (

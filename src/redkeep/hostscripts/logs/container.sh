@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the end of the log of a CONTAINER: its FILE, or else its output. For hosts/containersettings.py.
+# Prints the end of the log of a CONTAINER: its FILE, or else its output. For hosts/containers/settings.py.
 export PATH="$PATH:/usr/local/bin:/snap/bin"
 if [ -n "$FILE" ]; then
     timeout 20 "$TOOL" exec "$CONTAINER" tail -n 60 "$FILE" 2>/dev/null

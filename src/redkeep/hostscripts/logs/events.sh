@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the lines of logs that tell what happened to the nodes of this host, for hosts/pastevents.py. The variable MARK
+# Prints the lines of logs that tell what happened to the nodes of this host, for hosts/logs/pastevents.py. The variable MARK
 # starts each section.
 #
 # Each node has four arguments: its name, its systemd unit, its log file and its process ID. The last three may be empty.

@@ -20,9 +20,9 @@
 #
 # The variable MUST_SAVE is empty if FROM is the old server, whose configuration file can be missing or read-only.
 #
-# The variable UNSAVED is FROM or TO if CONFIG REWRITE could keep that server from starting (model/rewriting.py).
+# The variable UNSAVED is FROM or TO if CONFIG REWRITE could keep that server from starting (model/doctor/configrewrite.py).
 #
-# The variable TLS_SETTINGS is the path of a gate.env if both servers need TLS (run/steps/tocluster.py).
+# The variable TLS_SETTINGS is the path of a gate.env if both servers need TLS (run/steps/growth/tocluster.py).
 #
 # The input is KEY='value' lines from swap.py. The last line of the output is one of these:
 #   moved MILLISECONDS    TO is the primary; writes were stopped for this time

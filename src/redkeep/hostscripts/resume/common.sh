@@ -11,7 +11,7 @@
 #   gate.resumes  "replica" or "primary", from step 2 to the end of step 3
 #   start.conf    the settings of step 2, or empty; the server reads it last
 HIDDEN=127.254.0.1
-# Saving and rewriting make a primary's restart longer. planning/synccost.py has the same limit.
+# Saving and rewriting make a primary's restart longer. planning/replication/synccost.py has the same limit.
 # shellcheck disable=SC2034 # only keep.sh uses it
 MAX_PRIMARY_BYTES=$((1 << 30))
 

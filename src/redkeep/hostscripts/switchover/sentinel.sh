@@ -69,7 +69,7 @@ all_have_answered() {
 }
 
 # switchover_sentinel [REPLICAS]: one attempt, by default with all replicas. It has the same steps as
-# run/steps/sentinelswitchover.py, which explains their order.
+# run/steps/failover/sentinelswitchover.py, which explains their order.
 switchover_sentinel() {
     local tries=0 pause_ms deadline
     set_targets "$PEERS"
@@ -97,7 +97,7 @@ switchover_sentinel() {
     promote_candidate
 }
 
-# take_role_back: unless a failover runs, has succeeded, or can begin. run/steps/abortedfailover.py has the same rule.
+# take_role_back: unless a failover runs, has succeeded, or can begin. run/steps/failover/abortedfailover.py has the same rule.
 # A Sentinel begins one when its primary has been a replica for 20 s more than its limit, and it reads roles every 10 s.
 take_role_back() {
     local i

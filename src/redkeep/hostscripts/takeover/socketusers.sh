@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints who may use the Unix socket SOCKET, for hosts/socketaccess.py. Its folders and ACLs count too, so each user tries.
+# Prints who may use the Unix socket SOCKET, for hosts/facts/socketaccess.py. Its folders and ACLs count too, so each user tries.
 #   file MODE OWNER UID GROUP GID    the socket, then each folder above it
 #   user NAME yes|no UID GID...
 if [ ! -S "$SOCKET" ] || [ "$(id -u)" != 0 ]; then exit 0; fi

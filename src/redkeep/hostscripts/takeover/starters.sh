@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the files that might start a server at boot, for planning/oldservers/starters.py. Changes nothing.
+# Prints the files that might start a server at boot, for planning/takeover/starters.py. Changes nothing.
 # "@file PATH" begins a file, and "|" each of its lines. "@server PID" is a server that is not one of Redkeep's services.
 # The arguments are configuration files. "@included PATH" says that another file includes one of them.
 export LC_ALL=C

@@ -19,7 +19,7 @@ from redkeep.keys.datafiles.reader import Reader, UnexpectedEnd
 from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
 from redkeep.keys.datafiles.suspects import Suspect, add_suspect
 from redkeep.messages import tr
-from redkeep.model.commands import command_categories, commands_in
+from redkeep.model.engine.commands import command_categories, commands_in
 
 #: Maximum number of key hashes stored per database, at about 100 bytes each. Further keys are not counted.
 _MAX_KEYS = 10_000_000

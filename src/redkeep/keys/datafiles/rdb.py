@@ -22,7 +22,7 @@ from redkeep.keys.datafiles.content import Content, chunks, local_file, text_of
 from redkeep.keys.datafiles.reader import DamagedRdb, Reader
 from redkeep.keys.datafiles.suspects import Suspect, add_suspect
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, Version, oldest_that_reads
+from redkeep.model.engine.versions import Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit
 
 #: Valkey has its own magic string since 9.0, when the formats diverged.

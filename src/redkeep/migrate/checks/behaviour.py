@@ -20,20 +20,20 @@ from redkeep.migrate.oldserver import command_calls, missing_commands, optional
 from redkeep.migrate.result import Change
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.model.commands import allowed_commands, command_categories
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.editing import with_entries, yaml_value
 from redkeep.model.deploymentfile.spec import Eviction, Spec
-from redkeep.model.engine import Capability, Version
+from redkeep.model.engine.commands import allowed_commands, command_categories
+from redkeep.model.engine.versions import Capability, Version
 from redkeep.model.finding import listed
-from redkeep.model.partner import PARTNER
-from redkeep.model.sizes import format_size, parse_size
-from redkeep.model.typedtext import decode, encode_like
+from redkeep.model.migrate.otherdeployment import PARTNER
+from redkeep.model.typed.sizes import format_size, parse_size
+from redkeep.model.typed.text import decode, encode_like
 from redkeep.observe.clusterfit import used_commands
 from redkeep.planning.edits.replay import needed_for_replay
-from redkeep.planning.filesettings import path_of, persistence_of
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.planning.hostfiles.redisconf import same_value
+from redkeep.planning.migrate.filesettings import path_of, persistence_of
 from redkeep.wire import replies
 
 #: Setting -> what it decides for applications.

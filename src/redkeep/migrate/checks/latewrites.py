@@ -14,7 +14,7 @@ from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.fence import blocked_writes
 from redkeep.model.events import Note
 from redkeep.model.finding import listed
-from redkeep.planning.migration.latewrites import late_writes
+from redkeep.planning.migrate.latewrites import late_writes
 from redkeep.wire import replies
 
 

@@ -18,10 +18,10 @@ from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys
 from redkeep.migrate.copy.verify import wait_for_offset
 from redkeep.migrate.sides import Sides
-from redkeep.planning.migration.facts import few_keys_left
-from redkeep.planning.migration.identity import sighting
-from redkeep.planning.migration.texts import advice, remedy
-from redkeep.run.migration.observing import folder_of
+from redkeep.planning.migrate.facts import few_keys_left
+from redkeep.planning.migrate.identity import sighting
+from redkeep.planning.migrate.texts import advice, remedy
+from redkeep.run.migrate.observing import folder_of
 from redkeep.wire import replies
 
 #: The old server also counts as emptied if it had this many times its keys at the last command.

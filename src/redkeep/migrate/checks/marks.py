@@ -14,7 +14,7 @@ from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import for_each_batch, split_by_size
 from redkeep.keys.values import ValueFeatures, key_infos, read_values
 from redkeep.migrate.oldserver import command_calls
-from redkeep.planning.migration.latewrites import Mark, counters_of
+from redkeep.planning.migrate.latewrites import Mark, counters_of
 
 _PLAIN_VALUES = ValueFeatures(fields_expire=False, stream_counters=False, target_is_replica=False)
 _MODULUS = 1 << 128

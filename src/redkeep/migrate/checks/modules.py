@@ -15,8 +15,8 @@ from redkeep.migrate.oldserver import command_calls, optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.finding import listed
-from redkeep.model.makersmodules import ONLY_KEYS, SEARCH, modules_line, unmatched
-from redkeep.model.modules import LoadedModule
+from redkeep.model.modules.installed import LoadedModule
+from redkeep.model.modules.makersdata import ONLY_KEYS, SEARCH, modules_line, unmatched
 from redkeep.wire import replies
 from redkeep.wire.moduledata import keys_of_type, loaded_modules, search_indexes, series_with_rules
 

@@ -19,10 +19,10 @@ from redkeep.migrate.copy.keywork import require_storable
 from redkeep.migrate.oldserver import optional, renamed_writes, replication_refusal, watching_sentinel
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.finding import all_of, listed
-from redkeep.model.sizes import human
-from redkeep.planning.switchover import NOWHERE
+from redkeep.model.typed.sizes import human
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

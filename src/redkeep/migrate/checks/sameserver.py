@@ -15,12 +15,12 @@ from redkeep.migrate.oldserver import optional
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.model.targets import parse_target
+from redkeep.model.typed.targets import parse_target
 from redkeep.observe.vantages import resolve_on
-from redkeep.planning.migration.identity import Identity, Sighting, identity
-from redkeep.planning.migration.record import Migration
-from redkeep.run.migration.observing import folder_of
-from redkeep.run.migration.relay import known_hosts, relay_state
+from redkeep.planning.migrate.identity import Identity, Sighting, identity
+from redkeep.planning.migrate.record import Migration
+from redkeep.run.migrate.observing import folder_of
+from redkeep.run.migrate.relay import known_hosts, relay_state
 from redkeep.wire import replies
 
 _CONNECT_SECONDS = 5.0

@@ -10,9 +10,9 @@ from redkeep.messages import joined, tr
 from redkeep.migrate.oldserver import optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.deploymentfile.editing import Entry
-from redkeep.planning.accountrights import Rights
+from redkeep.planning.accounts.rights import Rights
 from redkeep.planning.hostfiles.acl import APP, acl_changes, digest, is_account
-from redkeep.planning.oldservers.users import old_users
+from redkeep.planning.takeover.users import old_users
 from redkeep.wire import replies
 
 

@@ -12,8 +12,8 @@ from typing import get_args
 
 from redkeep.errors import RefusedError, ReplyError, SpecError
 from redkeep.hosts.base import Host
-from redkeep.hosts.listening import listening
-from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hosts.facts.listening import listening
+from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.install.package import package_manager
 from redkeep.install.packagequery import query_packages
 from redkeep.keys.primaries import read_primary
@@ -21,28 +21,28 @@ from redkeep.messages import tr
 from redkeep.messages.translation import translated
 from redkeep.migrate.checks.behaviour import hidden_commands
 from redkeep.model.advice import Run
-from redkeep.model.container import Container, ContainerName
+from redkeep.model.containers.container import Container, ContainerName
 from redkeep.model.deploymentfile.editing import Entry, entry_line, with_entries, yaml_value
 from redkeep.model.deploymentfile.endpoint import EndpointSpec
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction, Spec
-from redkeep.model.engine import Capability, Engine, Version
+from redkeep.model.engine.versions import Capability, Engine, Version
 from redkeep.model.events import Approve
-from redkeep.model.sizes import format_size
-from redkeep.model.targets import Access
 from redkeep.model.topology import HostFacts, NodeView
+from redkeep.model.typed.sizes import format_size
+from redkeep.model.typed.targets import Access
 from redkeep.model.values import Value
 from redkeep.observe.containerroutes import ContainerRoute
 from redkeep.observe.hostfacts import facts_of
 from redkeep.observe.vantages import HostSelection, vantage_points
 from redkeep.observe.waysin import unknown_password
 from redkeep.planning.edits.replay import needed_for_replay
-from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.planning.hostfiles.layout import ROOT_BASE
-from redkeep.planning.oldservers.differences import chosen_settings
-from redkeep.planning.oldservers.users import old_users
-from redkeep.planning.takeover import has_default_off
+from redkeep.planning.migrate.filesettings import persistence_of
+from redkeep.planning.takeover.differences import chosen_settings
+from redkeep.planning.takeover.plan import has_default_off
+from redkeep.planning.takeover.users import old_users
 from redkeep.state import oldcontainer
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.init import Answers, keep_for_apply, render, write

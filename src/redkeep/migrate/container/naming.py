@@ -8,18 +8,18 @@ from ipaddress import ip_address, ip_network
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
-from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.runningcontainers import find_container, running_containers
-from redkeep.hosts.sessions import host_key_prompt, open_hosts
+from redkeep.hosts.containers.running import find_container, running_containers
+from redkeep.hosts.ssh.hostkeys import HostKeys
+from redkeep.hosts.ssh.sessions import host_key_prompt, open_hosts
 from redkeep.messages import joined, tr
 from redkeep.migrate.sides import OldContainer, Sides
 from redkeep.model.advice import Run
-from redkeep.model.container import Container, ContainerName
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.targets import Target
+from redkeep.model.containers.container import Container, ContainerName
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, HostFacts, ProxyView
-from redkeep.run.migration.observing import is_this_computer
-from redkeep.run.migration.relay import known_hosts
+from redkeep.model.typed.targets import Target
+from redkeep.run.migrate.observing import is_this_computer
+from redkeep.run.migrate.relay import known_hosts
 
 
 async def named_container(sides: Sides, name: ContainerName) -> OldContainer:

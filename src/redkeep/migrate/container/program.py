@@ -43,7 +43,7 @@ def docker_runs() -> bool:
 
 
 def inspect(config: "dict[str, Any]") -> "tuple[int, list[str]]":
-    """Returns the first process of the container and its addresses. ``model/container.py`` has the same names."""
+    """Returns the first process of the container and its addresses. ``model/containers/container.py`` has the same names."""
 
     def ask(*words: str) -> str:
         return subprocess.check_output(

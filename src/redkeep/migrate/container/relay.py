@@ -16,21 +16,21 @@ from itertools import chain, count
 
 from redkeep.errors import WireError
 from redkeep.hosts.base import Host
-from redkeep.hosts.facts import FactsQuery, gather_facts
+from redkeep.hosts.facts.host import FactsQuery, gather_facts
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.migrate.sides import OldContainer, Sides
-from redkeep.model.files import RemoteFile
 from redkeep.model.finding import listed
-from redkeep.model.hostfirewall import Opening
-from redkeep.model.privateranges import is_loopback, is_public
-from redkeep.model.relay import Relay
+from redkeep.model.firewall import Opening
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.migrate.relay import Relay
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import HostFacts
+from redkeep.planning.firewall.hostfirewall import changes_in
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout
-from redkeep.planning.hostfirewall import changes_in
 from redkeep.run.factsquery import own_rules
-from redkeep.run.migration.relay import known_hosts, relay_state, relays_in_use, remove_relay
-from redkeep.run.steps.hostfirewall import close_all_script, open_in
+from redkeep.run.migrate.relay import known_hosts, relay_state, relays_in_use, remove_relay
+from redkeep.run.steps.firewall import close_all_script, open_in
 from redkeep.run.waiting import wait_for
 
 #: The relay takes a port up to this far above the deployment's, which a security group with a range has open.

@@ -9,13 +9,13 @@ from contextlib import suppress
 from redkeep.clients.composeedit import HOST_GATEWAY, edit_lines, names_in, users_of
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.runningcontainers import running_containers
+from redkeep.hosts.containers.running import running_containers
 from redkeep.hostscripts import invocation
 from redkeep.migrate.result import ComposeEdit
 from redkeep.migrate.sides import Sides
-from redkeep.model.container import Container, named
-from redkeep.model.containers import PROXY_ADDRESS
-from redkeep.run.migration.relay import known_hosts, relay_state
+from redkeep.model.containers.bridges import PROXY_ADDRESS
+from redkeep.model.containers.container import Container, named
+from redkeep.run.migrate.relay import known_hosts, relay_state
 
 
 def _is_edited(container: Container) -> bool:

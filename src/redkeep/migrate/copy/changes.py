@@ -17,8 +17,8 @@ from redkeep.errors import ReplyError, WireError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.messages import tr
 from redkeep.migrate.oldserver import optional
-from redkeep.model.commands import command_categories
-from redkeep.model.engine import Capability
+from redkeep.model.engine.commands import command_categories
+from redkeep.model.engine.versions import Capability
 from redkeep.tasks import in_background
 from redkeep.wire import replies
 from redkeep.wire.client import Client

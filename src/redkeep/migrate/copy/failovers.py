@@ -16,7 +16,7 @@ from redkeep.migrate.oldserver import optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.replicas import Info, wait_for_replica
+from redkeep.run.replication.replicas import Info, wait_for_replica
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -23,10 +23,10 @@ from redkeep.migrate.copy.keysteps import Json, key_steps
 from redkeep.migrate.copy.oldlogin import connect_again
 from redkeep.model.advice import Run
 from redkeep.model.slots import SLOTS
-from redkeep.planning.migration.record import Migration
+from redkeep.planning.migrate.record import Migration
 from redkeep.run.jobs.records import JobStopped
 from redkeep.run.jobs.worker import JobContext
-from redkeep.run.migration.storing import stored_access
+from redkeep.run.migrate.storing import stored_access
 from redkeep.wire.client import direct
 
 #: Seconds between two looks for the next step. The last one begins while writes are stopped.

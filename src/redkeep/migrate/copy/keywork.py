@@ -12,7 +12,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, Concatenate
 
-from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hosts.facts.host import OPERATOR_LOCK
 from redkeep.install.runtime import NoRuntime
 from redkeep.keys.direct import describe_servers
 from redkeep.keys.fitting import might_not_fit

@@ -14,7 +14,7 @@ from redkeep.errors import ReplyError
 from redkeep.keys.digests import same_expiry
 from redkeep.keys.primaries import Primary
 from redkeep.keys.values import LENGTH_COMMANDS, READ_COMMANDS, KeyInfo, ValueFeatures, expiry_command, pieces
-from redkeep.model.engine import Capability, Version
+from redkeep.model.engine.versions import Capability, Version
 from redkeep.wire import replies
 from redkeep.wire.client import Arg
 

@@ -14,7 +14,7 @@ from redkeep.migrate.copy.mirror import Mirror
 from redkeep.migrate.copy.verify import examples
 from redkeep.migrate.result import Blocked
 from redkeep.model.advice import Run
-from redkeep.planning.migration.latewrites import Mark, was_written
+from redkeep.planning.migrate.latewrites import Mark, was_written
 
 #: The final comparison is repeated if a write happened during it.
 _MAX_COMPARISONS = 3

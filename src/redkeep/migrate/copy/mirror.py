@@ -26,7 +26,7 @@ from redkeep.migrate.copy.changes import ChangeFeed, MissedChanges, watch_change
 from redkeep.migrate.copy.verify import compare_all, copy_again, diff_keys
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note, Waiting
-from redkeep.planning.migration.facts import TIMES_IN_COPY
+from redkeep.planning.migrate.facts import TIMES_IN_COPY
 
 #: Opens new connections to the primaries of one side.
 Connect = Callable[[], AbstractAsyncContextManager[Primaries]]

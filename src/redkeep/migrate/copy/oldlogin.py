@@ -10,7 +10,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, primaries_at_url
 from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
-from redkeep.model.targets import Access, parse_target
+from redkeep.model.typed.targets import Access, parse_target
 from redkeep.observe.visits import Route, resolve_host
 
 #: Another process that has run for longer is not a restart. A proxy can lead each connection to another server.

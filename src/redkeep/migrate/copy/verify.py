@@ -24,10 +24,10 @@ from redkeep.messages import joined, tr
 from redkeep.migrate.control import replication_info
 from redkeep.migrate.copy.largekeys import WholeKey
 from redkeep.migrate.replication.link import sync_failure
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, Note
 from redkeep.run.progress import ProgressMeter
-from redkeep.run.replicas import wait_for_replica
+from redkeep.run.replication.replicas import wait_for_replica
 from redkeep.wire import replies
 
 _MAX_WRITE_PAUSE_MS = 300

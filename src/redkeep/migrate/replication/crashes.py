@@ -24,7 +24,7 @@ from redkeep.model.events import Note
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.migration.facts import newest_server
+from redkeep.planning.migrate.facts import newest_server
 from redkeep.planning.provision import has_lost_its_files, is_started
 from redkeep.run.observing import current_state
 from redkeep.run.snapshots import save_snapshot, wait_for_disk

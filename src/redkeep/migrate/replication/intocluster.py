@@ -11,7 +11,7 @@ import secrets
 
 from redkeep.errors import ReplyError
 from redkeep.migrate.sides import Sides
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address
 from redkeep.run.steps.processes import start, stop

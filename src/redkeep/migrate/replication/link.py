@@ -21,8 +21,8 @@ from redkeep.migrate.sides import INVALID_LOGIN, Sides
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Progress
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.migration.record import Migration
-from redkeep.run.replicas import Info, wait_for_replica
+from redkeep.planning.migrate.record import Migration
+from redkeep.run.replication.replicas import Info, wait_for_replica
 from redkeep.wire import replies
 
 #: Maximum number of synchronizations in one command. Each full one makes the primary fork.

@@ -9,10 +9,10 @@ from redkeep.migrate.sides import Sides
 from redkeep.model.events import Note
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.observing import current_state
-from redkeep.run.steps.datafolder import leave_deleted_folder
+from redkeep.run.steps.datafiles.datafolder import leave_deleted_folder
 from redkeep.run.steps.processes import stop
 from redkeep.run.steps.provision import create_folders
-from redkeep.run.steps.replication import open_gate
+from redkeep.run.steps.replication.roles import open_gate
 
 
 async def recreate_new(sides: Sides) -> None:

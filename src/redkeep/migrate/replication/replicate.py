@@ -34,7 +34,7 @@ from redkeep.migrate.result import MigrationResult
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.topology import Address
-from redkeep.planning.switchover import NOWHERE
+from redkeep.planning.failover.switchover import NOWHERE
 
 
 async def replicate_and_compare(sides: Sides) -> MigrationResult:

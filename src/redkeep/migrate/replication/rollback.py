@@ -15,8 +15,8 @@ from redkeep.migrate.replication.replicate import (
 from redkeep.migrate.replication.tls import new_address
 from redkeep.migrate.sides import INVALID_LOGIN, Sides
 from redkeep.planning.hostfiles.acl import REPLICATION
-from redkeep.planning.migration.facts import can_partial_sync, why_no_replica
-from redkeep.run.replicas import wait_for_replica
+from redkeep.planning.migrate.facts import can_partial_sync, why_no_replica
+from redkeep.run.replication.replicas import wait_for_replica
 
 #: Timeout of the MIGRATE command that tests the connection. It is short, because MIGRATE blocks the old server's
 #: clients.

@@ -18,10 +18,10 @@ from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.migrate.sides import Sides
-from redkeep.model.files import RemoteFile
 from redkeep.model.finding import all_of
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import Address
-from redkeep.planning.migration.record import CERTIFICATES
+from redkeep.planning.migrate.record import CERTIFICATES
 from redkeep.run.waiting import wait_for
 
 #: Tunnel ports, as offsets from the new server's port.

@@ -1,1 +1,1 @@
-"""The effects and questions that ``planning/migration/`` chooses. ``command.py`` runs them."""
+"""The effects and questions that ``planning/migrate/`` chooses. ``command.py`` runs them."""

@@ -29,10 +29,10 @@ from redkeep.model.advice import Run
 from redkeep.model.events import Note
 from redkeep.model.finding import listed
 from redkeep.model.topology import Unreachable
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.planning.hostfiles.acl import REPLICATION
-from redkeep.planning.migration.facts import few_keys_left
-from redkeep.planning.migration.texts import advice
-from redkeep.planning.switchover import NOWHERE
+from redkeep.planning.migrate.facts import few_keys_left
+from redkeep.planning.migrate.texts import advice
 
 
 async def may_abandon(sides: OldSide) -> None:

@@ -21,11 +21,11 @@ from redkeep.model.events import Note
 from redkeep.model.health import as_text
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.migration.texts import meaning
+from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.migrate.texts import meaning
 from redkeep.planning.provision import has_lost_its_files, lost_files_problem
-from redkeep.planning.switchover import NOWHERE
-from redkeep.run.migration.relay import relays_in_use, remove_relay
-from redkeep.run.migration.storing import forget_migration
+from redkeep.run.migrate.relay import relays_in_use, remove_relay
+from redkeep.run.migrate.storing import forget_migration
 from redkeep.wire import replies
 
 

@@ -22,15 +22,15 @@ from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.result import Blocked
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.undo import UndoStep, remove_undo, undo_on_old_if_interrupted
-from redkeep.model.engine import Capability, Version
+from redkeep.model.engine.versions import Capability, Version
 from redkeep.model.events import Note
-from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import parse_target
 from redkeep.model.values import Value
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.planning.hostfiles.acl import PROBE
-from redkeep.planning.migration.latewrites import TEST_COMMAND
-from redkeep.planning.switchover import NOWHERE
-from redkeep.run.blockedreaders import closing_commands
+from redkeep.planning.migrate.latewrites import TEST_COMMAND
+from redkeep.run.replication.blockedreaders import closing_commands
 from redkeep.wire import replies
 from redkeep.wire.client import Arg, Client
 

@@ -37,8 +37,8 @@ from redkeep.migrate.steps.oldfiles import keep_old_files, warn_of_snapshot
 from redkeep.migrate.steps.settings import stop_replicating
 from redkeep.model.events import Note, question
 from redkeep.model.finding import listed
-from redkeep.model.makersmodules import ONLY_KEYS, SEARCH
-from redkeep.run.migration.observing import folder_of
+from redkeep.model.modules.makersdata import ONLY_KEYS, SEARCH
+from redkeep.run.migrate.observing import folder_of
 from redkeep.state.unfinished import FIRST_STEP
 
 

@@ -22,14 +22,14 @@ from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.proxies import require_reachable_proxies, update_proxies
 from redkeep.model.advice import Run
+from redkeep.model.endpoint import FRONT, OldServer
 from redkeep.model.events import Note
 from redkeep.model.finding import listed
-from redkeep.model.proxy import FRONT, OldServer
-from redkeep.model.targets import parse_target
-from redkeep.planning.endpoint import reachable_proxies
-from redkeep.planning.migration.record import Migration
-from redkeep.run.health.proxies import write_problem
-from redkeep.run.migration.relay import relays_in_use, remove_relay
+from redkeep.model.typed.targets import parse_target
+from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.migrate.record import Migration
+from redkeep.run.health.endpoint import write_problem
+from redkeep.run.migrate.relay import relays_in_use, remove_relay
 from redkeep.run.observing import current_state
 from redkeep.wire import replies
 from redkeep.wire.client import Client

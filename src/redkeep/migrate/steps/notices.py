@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 
-from redkeep.hosts.keptcopies import read_kept, record_now
+from redkeep.hosts.facts.keptcopies import read_kept, record_now
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
 from redkeep.migrate.container.relay import keep_relay
 from redkeep.migrate.sides import Sides
-from redkeep.model.kept import possible_losses
+from redkeep.model.copies.kept import possible_losses
 from redkeep.model.topology import NodeView
 from redkeep.run.waiting import wait_for
 from redkeep.state import oldcontainer

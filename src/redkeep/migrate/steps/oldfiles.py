@@ -12,19 +12,19 @@ from contextlib import suppress
 
 from redkeep.errors import EngineError, HostError, WireError
 from redkeep.hosts.base import Host
-from redkeep.hosts.processes import ServerProcess, processes
+from redkeep.hosts.facts.processes import ServerProcess, processes
 from redkeep.hostscripts import invocation
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.control import config_get
 from redkeep.migrate.result import SNAPSHOT_AT_RISK
 from redkeep.migrate.sides import Sides
-from redkeep.model.privateranges import is_loopback
-from redkeep.model.process import ProcessFacts
-from redkeep.model.targets import parse_target
+from redkeep.model.datafiles.unloadedkeys import unloaded_files
+from redkeep.model.doctor.usage import counter
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import NodeView
-from redkeep.model.unloaded import unloaded_files
-from redkeep.model.usage import counter
+from redkeep.model.typed.targets import parse_target
 from redkeep.observe.vantages import resolve_on
 
 _SETTINGS = ("dir", "dbfilename", "appendonly", "appendfilename", "appenddirname", "aof-use-rdb-preamble")

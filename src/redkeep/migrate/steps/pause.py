@@ -13,8 +13,8 @@ from redkeep.hosts.base import Host
 from redkeep.messages import tr
 from redkeep.migrate.sides import Sides
 from redkeep.planning.hostfiles.acl import PROBE
-from redkeep.planning.migration.latewrites import TEST_COMMAND
-from redkeep.run.migration.relay import known_hosts
+from redkeep.planning.migrate.latewrites import TEST_COMMAND
+from redkeep.run.migrate.relay import known_hosts
 from redkeep.run.waiting import wait_for
 from redkeep.wire.client import Client
 from redkeep.wire.nodedetails import MIGRATE_CLIENT

@@ -9,19 +9,19 @@ from redkeep.errors import HostUnreachable
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.endpoint import FRONT, OldServer
 from redkeep.model.events import Approve, confirm, question
-from redkeep.model.proxy import FRONT, OldServer
 from redkeep.model.topology import ProxyView, Unreachable
 from redkeep.planning.derive import State
-from redkeep.planning.endpoint import desired_proxy, reachable_proxies, update_reason
+from redkeep.planning.endpoint.proxies import desired_proxy, reachable_proxies, update_reason
 from redkeep.planning.hostfiles.haproxy import HARD_STOP_MS, ProxyConfig
-from redkeep.planning.migration.record import MIGRATE
+from redkeep.planning.migrate.record import MIGRATE
 from redkeep.run.door import begin_change
-from redkeep.run.migration.relay import leave_front, remove_relay
+from redkeep.run.migrate.relay import leave_front, remove_relay
 from redkeep.run.observing import with_current_proxies
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
-from redkeep.run.steps.proxies import update_proxy
+from redkeep.run.steps.endpoint import update_proxy
 from redkeep.tasks import raise_first_error
 
 

@@ -12,7 +12,7 @@ from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.front import record_front, why_not_in_front
 from redkeep.migrate.steps.proxies import require_reachable_proxies
 from redkeep.model.events import Note
-from redkeep.run.migration.relay import relays_in_use, remove_relay
+from redkeep.run.migrate.relay import relays_in_use, remove_relay
 
 
 async def readdress(sides: OldSide) -> None:

@@ -21,10 +21,10 @@ from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.events import Note
 from redkeep.model.finding import listed
-from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
+from redkeep.model.typed.targets import parse_target
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.planning.hostfiles.acl import HELLO
-from redkeep.planning.switchover import NOWHERE
 from redkeep.run.waiting import wait_for
 from redkeep.wire import replies
 from redkeep.wire.client import Client

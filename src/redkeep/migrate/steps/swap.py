@@ -70,14 +70,14 @@ from redkeep.migrate.steps.settings import (
     stop_replicating,
 )
 from redkeep.model.advice import Run
-from redkeep.model.engine import Capability
-from redkeep.model.files import RemoteFile
+from redkeep.model.engine.versions import Capability
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import shell_variables
-from redkeep.planning.migration.facts import IMPOSSIBLE_REPLICA_COUNT
-from redkeep.planning.migration.texts import advice
+from redkeep.planning.migrate.facts import IMPOSSIBLE_REPLICA_COUNT
+from redkeep.planning.migrate.texts import advice
 from redkeep.planning.provision import has_lost_its_files
-from redkeep.planning.switchover import NOWHERE
 from redkeep.run.observing import current_state
 from redkeep.run.waiting import wait_for
 

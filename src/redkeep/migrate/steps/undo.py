@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from redkeep.errors import RefusedError
-from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hosts.facts.host import OPERATOR_LOCK
 from redkeep.messages import tr
 from redkeep.migrate.replication.tls import local_addresses
 from redkeep.migrate.sides import Sides

@@ -13,12 +13,12 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr
 
 from redkeep.messages import tr
-from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import DEFAULT_RULES, DEFAULT_RULES_BEFORE_7, Application
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import SecretSource
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Capability, Engine, Version
+from redkeep.model.engine.commands import allowed_commands, commands_in
+from redkeep.model.engine.versions import Capability, Engine, Version
 
 EVERYTHING = ("*",)
 #: Redkeep's own users. So are all whose name starts with ``redkeep``.

@@ -16,11 +16,11 @@ from pydantic import AfterValidator, Field, StrictBool, StrictStr, model_validat
 from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.commands import allowed_commands, command_categories, commands_in
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_mean
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine.commands import allowed_commands, command_categories, commands_in
+from redkeep.model.engine.versions import Capability, Engine
 
 #: The ACL category @dangerous has commands that are slow, erase data, or manage the server. Of these, we allow
 #: those that only affect data, and those that client libraries use to find a node's role. Job queues need CLIENT LIST

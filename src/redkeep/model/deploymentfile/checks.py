@@ -16,10 +16,10 @@ from redkeep.model.deploymentfile.pauses import PAUSE_FORM
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.updates import WINDOW_FORM
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
-from redkeep.model.pause import PauseEnd
-from redkeep.model.timezones import rule_of
 from redkeep.model.topology import BUS_OFFSET
-from redkeep.model.window import Window
+from redkeep.model.typed.timezones import rule_of
+from redkeep.model.window.hours import Window
+from redkeep.model.window.pause import PauseEnd
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:

@@ -11,7 +11,7 @@ from redkeep.model.deploymentfile.digest import unrecorded
 from redkeep.model.deploymentfile.keypaths import affects, kinds_in, path_of
 from redkeep.model.deploymentfile.sections import AlertsSpec
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.sizes import format_size
+from redkeep.model.typed.sizes import format_size
 
 #: dotted key, such as ``settings.hz`` or ``hosts.sz-1.zone`` -> its value as text
 KeyValues = Mapping[str, str]

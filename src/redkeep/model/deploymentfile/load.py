@@ -19,7 +19,7 @@ from redkeep.model.deploymentfile.punctuation import TAB_WIDTHS, key_name, tidy
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.spelling import respell
 from redkeep.model.deploymentfile.yamltext import Document, Problem, check_length, read
-from redkeep.model.modules import MAKERS_FILES
+from redkeep.model.modules.installed import MAKERS_FILES
 
 
 def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictStr, model_se
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue
-from redkeep.model.modules import ARGUMENT, MAKERS_FILES, PATH
+from redkeep.model.modules.installed import ARGUMENT, MAKERS_FILES, PATH
 
 MAX_MODULES, MAX_ENTRY_LENGTH = 16, 900
 #: The names of the products, and those in MODULE LIST.

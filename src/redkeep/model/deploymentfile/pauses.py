@@ -1,4 +1,4 @@
-"""The value of the keys ``updates.paused_until`` and ``alerts.paused_until``. ``model/pause.py`` reads it."""
+"""The value of the keys ``updates.paused_until`` and ``alerts.paused_until``. ``model/window/pause.py`` reads it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from pydantic import BeforeValidator
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.problems import BadValue
-from redkeep.model.pause import PauseEnd
-from redkeep.model.window import Window
+from redkeep.model.window.hours import Window
+from redkeep.model.window.pause import PauseEnd
 
 PAUSE_FORM = tr('write it like "2027-01-10 06:00 +08:00", or "2027-01-10 Europe/Berlin" to include that day')
 

@@ -10,7 +10,7 @@ from redkeep.messages import tr, tr_in
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
-from redkeep.model.engine import Flavor, Source
+from redkeep.model.engine.versions import Flavor, Source
 
 #: A value below this key might be a password that the user wrote there by mistake, so messages never show it.
 _SECRET_KEY = "passwords"

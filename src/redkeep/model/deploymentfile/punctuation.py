@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Collection
 
-from redkeep.model.typedtext import DASHES, INVISIBLE, QUOTES, SPACES, plain
+from redkeep.model.typed.text import DASHES, INVISIBLE, QUOTES, SPACES, plain
 
 #: Keys whose values may contain any character.
 FREE_TEXT = frozenset(("because", "channels", "command", "data_dir", "keys", "subject", "path", "to"))

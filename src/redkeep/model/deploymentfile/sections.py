@@ -10,17 +10,17 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.messages import tr
-from redkeep.model.containers import INTERFACE_NAME
+from redkeep.model.backup.s3address import S3Address
+from redkeep.model.backup.sftpaddress import SFTP_LOCATION, sftp_location
+from redkeep.model.containers.bridges import INTERFACE_NAME
 from redkeep.model.deploymentfile.affects import EACH_HOST, PER_COMPUTER
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.pauses import PausedUntil
 from redkeep.model.deploymentfile.problems import BadValue, shorten
-from redkeep.model.engine import Flavor, Source
-from redkeep.model.risks import RISK_NAMES
-from redkeep.model.s3address import S3Address
-from redkeep.model.sftpaddress import SFTP_LOCATION, sftp_location
-from redkeep.model.sizes import parse_duration, parse_size
-from redkeep.model.timing import DETECTION_MS
+from redkeep.model.deploymentfile.risks import RISK_NAMES
+from redkeep.model.engine.versions import Flavor, Source
+from redkeep.model.failover.timing import DETECTION_MS
+from redkeep.model.typed.sizes import parse_duration, parse_size
 
 #: Bytes. No server starts with less memory, so a smaller value probably lacks its unit.
 _MIN_MEMORY = 1024**2

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
+from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.deploymentfile import managedsettings, sections
 from redkeep.model.deploymentfile.accounts import AccountName, AccountSection
 from redkeep.model.deploymentfile.affects import ALL_HOSTS, EACH_HOST, MEMBERS, OPERATOR
@@ -21,12 +22,11 @@ from redkeep.model.deploymentfile.hosts import LOCAL, DataDirPath, HostSpec, Nam
 from redkeep.model.deploymentfile.httpproxy import HttpProxySpec
 from redkeep.model.deploymentfile.modules import ModuleSpec
 from redkeep.model.deploymentfile.pauses import end_of_pause
+from redkeep.model.deploymentfile.risks import ACCEPTED_BY_TRUE, RiskName
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.deploymentfile.updates import UpdatesSpec
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.risks import ACCEPTED_BY_TRUE, RiskName
-from redkeep.model.sftpaddress import SftpAddress
-from redkeep.model.timing import Timing, timing_of
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.failover.timing import Timing, timing_of
 from redkeep.model.topology import BUS_OFFSET
 
 Mode = Literal["standalone", "sentinel", "cluster"]
@@ -226,7 +226,7 @@ class Spec(SpecModel):
             return validate(data)
         spec, engine = validate(_with_defaults(data)), data.get("engine") or {}
         if isinstance(engine, dict):
-            # The defaults of flavor and source count only where the hosts have no record (planning/enginerecord.py).
+            # The defaults of flavor and source count only where the hosts have no record (planning/engine/record.py).
             spec.engine.model_fields_set.intersection_update(key for key in engine if engine[key] is not None)
         return spec
 

@@ -17,10 +17,10 @@ from pydantic import BaseModel
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec, keys_of
 from redkeep.model.deploymentfile.punctuation import FREE_TEXT, VERBATIM, key_name
+from redkeep.model.deploymentfile.risks import RiskName
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import Document, KeyPath, Problem
-from redkeep.model.risks import RiskName
-from redkeep.model.typedtext import parse_number, plain, unquoted, yes_or_no
+from redkeep.model.typed.text import parse_number, plain, unquoted, yes_or_no
 
 #: Words that YAML or people use for yes and no in ``settings``. The server knows only yes and no.
 _SWITCHES = {"true": "yes", "on": "yes", "false": "no", "off": "no"}

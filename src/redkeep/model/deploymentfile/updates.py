@@ -10,7 +10,7 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.pauses import PausedUntil
 from redkeep.model.deploymentfile.problems import BadValue
-from redkeep.model.window import Window
+from redkeep.model.window.hours import Window
 
 WINDOW_FORM = tr('write it like "Sun 03:00-05:00 +08:00" or "Sat,Sun 2am-4am Europe/Berlin"')
 

@@ -16,7 +16,7 @@ from redkeep.errors import SpecError
 from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.messages.text import concatenated, split_at_commands
-from redkeep.model.typedtext import QUOTES, plain
+from redkeep.model.typed.text import QUOTES, plain
 from redkeep.model.values import Value
 
 #: The location of a value in the file, as keys and list indexes: ``("hosts", 2, "private")``.

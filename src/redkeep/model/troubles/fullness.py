@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.model.troubles import limit_of, threshold
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 
 from redkeep.messages import tr
-from redkeep.model.kept import KeptCopy
-from redkeep.model.lossnotices import cause
-from redkeep.model.series import SeriesChange
-from redkeep.model.sizes import human
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import cause
+from redkeep.model.typed.sizes import human
+from redkeep.model.updates.series import SeriesChange
 
 
 def size(word: str) -> str:

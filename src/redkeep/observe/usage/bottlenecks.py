@@ -8,10 +8,10 @@ from __future__ import annotations
 import statistics
 from typing import Literal
 
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
+from redkeep.model.doctor.nodedetails import SlowCommand
+from redkeep.model.doctor.usage import Usage
 from redkeep.model.finding import by_key
-from redkeep.model.nodedetails import SlowCommand
-from redkeep.model.usage import Usage
 from redkeep.observe.usage.servertime import (
     CONTAINERS,
     REPLICATION,

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from redkeep.errors import ReplyError
-from redkeep.model.usage import Usage
+from redkeep.model.doctor.usage import Usage
 from redkeep.observe.usage.servertime import application_commands
 from redkeep.wire.client import Client
 

@@ -11,12 +11,12 @@ from dataclasses import replace
 
 from redkeep.errors import HostError, ReplyError, WireError
 from redkeep.hosts.base import Host
-from redkeep.hosts.pressure import pressure
+from redkeep.hosts.facts.pressure import pressure
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import KeyUse, Usage
 from redkeep.model.finding import by_key
-from redkeep.model.keytally import Tally
-from redkeep.model.usage import KeyUse, Usage
+from redkeep.model.keys.tally import Tally
 from redkeep.observe.usage import bottlenecks
 from redkeep.observe.usage.clients import IDLE_S, clients_of, is_application, leaking_subscriber
 from redkeep.observe.usage.hotkeys import keys_in_use, with_sizes

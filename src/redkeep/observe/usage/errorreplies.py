@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from redkeep.model.checkup import Node
-from redkeep.model.commands import command_categories
-from redkeep.model.usage import Usage, counter
+from redkeep.model.doctor.checkup import Node
+from redkeep.model.doctor.usage import Usage, counter
+from redkeep.model.engine.commands import command_categories
 
 #: Commands on keys with which Redkeep tests writes and samples keys. Another Redkeep command might be running.
 _OWN_COMMANDS = frozenset(

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from redkeep.errors import ReplyError
-from redkeep.model.usage import KeyUse, Usage
+from redkeep.model.doctor.usage import KeyUse, Usage
 from redkeep.model.values import Value
 from redkeep.observe.usage.counters import counter_rates, counting_rate
 from redkeep.observe.usage.servertime import application_commands, categories

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import compress
 
-from redkeep.model.keytally import Tally
+from redkeep.model.keys.tally import Tally
 from redkeep.model.values import Value
 from redkeep.observe.usage.keyscan import Database, KeyScanner
 

@@ -10,8 +10,8 @@ from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.messages import tr
-from redkeep.model.checkup import number
-from redkeep.model.keytally import NO_EXPIRY
+from redkeep.model.doctor.checkup import number
+from redkeep.model.keys.tally import NO_EXPIRY
 from redkeep.observe.usage.pacing import Pacer
 from redkeep.wire import replies
 from redkeep.wire.client import Arg, Client

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from redkeep.messages import tr, trn
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.model.finding import by_key
-from redkeep.model.keypatterns import shown_name
-from redkeep.model.keytally import LARGEST, NO_EXPIRY, Row, Tally
-from redkeep.model.memoryuse import LargeKey, ProcessMemory
+from redkeep.model.keys.patterns import shown_name
+from redkeep.model.keys.tally import LARGEST, NO_EXPIRY, Row, Tally
+from redkeep.model.memory.contents import LargeKey, ProcessMemory
 from redkeep.observe.usage.keysample import Effort, sample_keys
 from redkeep.observe.usage.keyscan import KeyScanner, databases_in
 from redkeep.wire import replies

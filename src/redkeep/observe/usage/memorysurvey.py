@@ -9,9 +9,9 @@ from typing import Any
 
 from redkeep.errors import WireError
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.keypatterns import shown_name
-from redkeep.model.memoryuse import KeyTrend, LargeKey, MemoryUse
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.keys.patterns import shown_name
+from redkeep.model.memory.contents import KeyTrend, LargeKey, MemoryUse
 from redkeep.observe.usage.keysample import Effort
 from redkeep.observe.usage.memory import LENGTH, NO_TOUCH, KeySource, measure_keys, process_memory
 from redkeep.observe.usage.survey import Connect, with_nodes

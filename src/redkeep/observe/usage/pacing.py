@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from itertools import cycle
 
 from redkeep.errors import ReplyError
-from redkeep.model.checkup import Node, number
-from redkeep.model.usage import OWN_NAME, Connection, Usage, counter
+from redkeep.model.doctor.checkup import Node, number
+from redkeep.model.doctor.usage import OWN_NAME, Connection, Usage, counter
 from redkeep.observe.usage.clients import calls_by_user
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.wire import replies

@@ -6,9 +6,9 @@ a command's *work* is its time, scaled down until all commands fit into the proc
 
 from __future__ import annotations
 
-from redkeep.model.checkup import Node
-from redkeep.model.commands import command_categories
-from redkeep.model.usage import Usage, counter
+from redkeep.model.doctor.checkup import Node
+from redkeep.model.doctor.usage import Usage, counter
+from redkeep.model.engine.commands import command_categories
 from redkeep.model.values import Value
 from redkeep.observe.usage.clients import is_application
 from redkeep.wire.commandlog import SCRIPTS

@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from redkeep.model.checkup import Checkup, Node
+from redkeep.model.doctor.checkup import Checkup, Node
+from redkeep.model.doctor.usage import CrowdedSlot, Usage
 from redkeep.model.slots import key_slot
-from redkeep.model.usage import CrowdedSlot, Usage
 from redkeep.model.values import Value
 from redkeep.observe.usage.servertime import commands_per_second, traffic
 from redkeep.wire import replies

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from redkeep.messages import tr, tr_in, trn
-from redkeep.model.checkup import Checkup, number
-from redkeep.model.sizes import human
+from redkeep.model.doctor.checkup import Checkup, number
+from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.servertime import busy_share, own_work
 

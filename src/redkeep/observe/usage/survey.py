@@ -11,8 +11,8 @@ from dataclasses import replace
 
 from redkeep.errors import WireError
 from redkeep.messages import tr
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.usage import Usage, counter
+from redkeep.model.doctor.checkup import Checkup, Node, number
+from redkeep.model.doctor.usage import Usage, counter
 from redkeep.observe.usage.clients import IDLE_S, is_application, recent_clients
 from redkeep.observe.usage.errorreplies import has_failed_commands
 from redkeep.observe.usage.readings import Meter

@@ -9,7 +9,7 @@ from collections import Counter
 
 from redkeep.errors import ReplyError
 from redkeep.messages import tr
-from redkeep.model.usage import KeyUse
+from redkeep.model.doctor.usage import KeyUse
 from redkeep.wire.client import Client
 from redkeep.wire.commandlog import first_key
 

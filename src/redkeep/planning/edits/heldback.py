@@ -11,19 +11,19 @@ from dataclasses import replace
 from math import inf
 from typing import Literal
 
-from redkeep.model.files import RemoteFile
-from redkeep.model.tlsstage import (
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.network.tlsstage import (
     TWO_PORTS,
 )
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.replay import denied_writes, logged_writes, with_rules
 from redkeep.planning.edits.settings import PERSISTENCE, differing_settings, is_editable, loaded_file
-from redkeep.planning.filesettings import persistence_of
 from redkeep.planning.growth.forms import LINK_SETTINGS, has_old_links
 from redkeep.planning.hostfiles.acl import aclfile
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.managedconf import saved_settings, server_file
+from redkeep.planning.migrate.filesettings import persistence_of
 
 #: The stages that end a part.
 Stage = Literal["restart", "persistence", "rewrite", "relink"]

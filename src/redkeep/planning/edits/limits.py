@@ -12,14 +12,14 @@ from math import ceil
 
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Version
+from redkeep.model.engine.versions import Version
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan
-from redkeep.model.sizes import format_size, human
 from redkeep.model.topology import NodeView, Observed
-from redkeep.planning.clientlimit import REDKEEP_CONNECTIONS, own_connections
+from redkeep.model.typed.sizes import format_size, human
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.edits.settings import edited_settings
+from redkeep.planning.health.clientlimit import REDKEEP_CONNECTIONS, own_connections
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.hostfiles.redisconf import setting_bytes
 

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
 from redkeep.messages import tr
-from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine.commands import allowed_commands, commands_in
+from redkeep.model.engine.versions import Capability, Engine
 from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired

@@ -8,9 +8,9 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.affects import EACH_HOST
 from redkeep.model.deploymentfile.keypaths import affects
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
-from redkeep.model.engine import immutable_settings
+from redkeep.model.engine.serverdefaults import defaults_of, usual_name, with_usual_names
+from redkeep.model.engine.versions import immutable_settings
 from redkeep.model.finding import listed
-from redkeep.model.serverdefaults import defaults_of, usual_name, with_usual_names
 from redkeep.model.topology import BAR, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.managedconf import SavedSettings

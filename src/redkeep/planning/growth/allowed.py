@@ -7,18 +7,18 @@ from pathlib import Path
 from redkeep.errors import RefusedError, SpecError
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run, about
-from redkeep.model.tlsstage import (
+from redkeep.model.network.tlsstage import (
     TLS_OFFSET,
     TWO_PORTS,
 )
 from redkeep.model.topology import HostFacts, Observed
 from redkeep.planning.desired import Desired
+from redkeep.planning.engine.upgrade import check_upgrade
 from redkeep.planning.growth.forms import cluster_members, plain_servers
 from redkeep.planning.growth.tls import check_engine
 from redkeep.planning.growth.tocluster import check_conversion, unconverted
 from redkeep.planning.hostfiles.managedconf import saved_settings
 from redkeep.planning.identity import Identity, check_owner, check_readable, identities, stored_membership
-from redkeep.planning.upgrade import check_upgrade
 
 _LAST_PORT = 65_535
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from redkeep.model.tlsstage import (
+from redkeep.model.network.tlsstage import (
     TLS_OFFSET,
     TlsStage,
 )

@@ -1,6 +1,6 @@
 """Plans the way from clear text to TLS on a running deployment, and the way back from ``tls: both``.
 
-``model/tlsstage.py`` has the forms on that way. The usual steps bring the deployment into the form that its identity
+``model/network/tlsstage.py`` has the forms on that way. The usual steps bring the deployment into the form that its identity
 names. Once it is healthy there, the last step of the plan names the next form.
 
 A Sentinel gives all clients the same port. So the TLS ports get Sentinels of their own. The Sentinels of the kind that
@@ -15,21 +15,21 @@ from itertools import pairwise
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.finding import listed
-from redkeep.model.plan import Step
-from redkeep.model.tlsstage import (
+from redkeep.model.network.tlsstage import (
     ENCRYPTED,
     TLS_OFFSET,
     TLS_STAGES,
     TWO_PORTS,
     TlsStage,
 )
+from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.growth.forms import has_old_links, is_frozen
 from redkeep.planning.provision import changed_files
-from redkeep.planning.replication import current_primary
+from redkeep.planning.replication.replicas import current_primary
 
 _PARTS: dict[tuple[TlsStage, TlsStage], str] = {
     ("added", "both"): tr("the nodes connect to each other with TLS"),

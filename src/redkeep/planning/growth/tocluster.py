@@ -25,13 +25,13 @@ from redkeep.model.health import Advice, as_text
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.cluster import cluster_views
-from redkeep.planning.copies import best_copy, why_chosen
+from redkeep.planning.copies.bestcopy import best_copy, why_chosen
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.engine.upgrade import awaits_engine
 from redkeep.planning.growth.forms import cluster_members, serves_keys, silent_only_primary
+from redkeep.planning.placement.removal import removal_steps
 from redkeep.planning.provision import changed_files, is_displaced, is_removed
-from redkeep.planning.removal import removal_steps
-from redkeep.planning.upgrade import awaits_engine
 
 #: The origin has the config epoch 1, so the deputy takes the slots with this one. Each later election has a higher one.
 _DEPUTY_EPOCH = 2

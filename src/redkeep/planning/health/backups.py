@@ -7,15 +7,15 @@ from dataclasses import replace
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import BackupTimes
+from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.finding import Command, listed
 from redkeep.model.health import (
     Advice,
     Condition,
     to_repair,
 )
-from redkeep.model.sizes import duration
 from redkeep.model.troubles import limit_of
+from redkeep.model.typed.sizes import duration
 
 _INTERVALS = limit_of("backup-overdue", "intervals")
 _FIRST_BACKUP_S = limit_of("backup-overdue", "first_s")

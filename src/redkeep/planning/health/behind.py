@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import ANY_KEY, Missed
 from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition
+from redkeep.model.state.missedchanges import ANY_KEY, Missed
 from redkeep.model.topology import Observed
 from redkeep.model.troubles import Kind
 

@@ -9,7 +9,7 @@ from redkeep.model.finding import listed
 from redkeep.model.health import Condition, to_repair
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.failover.switchover import is_primary
 
 
 def clear_client_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:

@@ -8,8 +8,8 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import Command, listed
 from redkeep.model.health import Advice, Condition
-from redkeep.model.sizes import duration
 from redkeep.model.topology import HostFacts, Observed
+from redkeep.model.typed.sizes import duration
 
 #: A clock counts as right within this number of seconds. The rule clock-skew of ``check`` is stricter.
 MAX_CLOCK_ERROR_S = 60

@@ -14,8 +14,8 @@ from redkeep.model.health import (
 )
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
-from redkeep.planning.placing.probes import Probe
-from redkeep.planning.switchover import NOWHERE, is_primary
+from redkeep.planning.failover.switchover import NOWHERE, is_primary
+from redkeep.planning.network.probes import Probe
 
 
 def sides(probes: Iterable[Probe]) -> list[list[str]]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.model.finding import listed
 from redkeep.model.health import (
     Advice,
@@ -15,8 +15,8 @@ from redkeep.model.health import (
 )
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
-from redkeep.planning.differing import differing_replicas, open_slots
-from redkeep.planning.writewarnings import failed_saves, refusals
+from redkeep.planning.health.writewarnings import failed_saves, refusals
+from redkeep.planning.replication.differingkeys import differing_replicas, open_slots
 
 #: A replica reports its offset every second. This is the default of ``min-replicas-max-lag``.
 MAX_SILENCE_S = 10

@@ -9,9 +9,9 @@ from redkeep.model.advice import Run
 from redkeep.model.finding import Command, listed
 from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
-from redkeep.planning.datadisk import missing_disk, missing_disk_problem
+from redkeep.planning.datafiles.datadisk import missing_disk, missing_disk_problem
 from redkeep.planning.desired import Desired
-from redkeep.planning.hostfirewall import ban_findings, describe, firewall_changes
+from redkeep.planning.firewall.hostfirewall import ban_findings, describe, firewall_changes
 from redkeep.planning.provision import (
     firewall_problem,
     has_lost_its_files,

@@ -1,4 +1,4 @@
-"""When a ``maxmemory: auto`` that ``apply`` would compute anew is no trouble. See ``planning/memorylimit.py``."""
+"""When a ``maxmemory: auto`` that ``apply`` would compute anew is no trouble. See ``planning/memory/maxmemory.py``."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from dataclasses import replace
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
-from redkeep.model.sizes import format_size, human
 from redkeep.model.topology import Observed
-from redkeep.planning.memorylimit import counted_memory, is_nearly_full, memory_limit, running_limit
-from redkeep.planning.placing.placement import Placement
+from redkeep.model.typed.sizes import format_size, human
+from redkeep.planning.memory.maxmemory import counted_memory, is_nearly_full, memory_limit, running_limit
+from redkeep.planning.placement.assignment import Placement
 
 
 def harmless_limit(spec: Spec, placement: Placement, observed: Observed) -> int:

@@ -6,16 +6,21 @@ from collections.abc import Iterable, Iterator
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.model.health import Advice, Condition, for_the_fix
-from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.troubles import TROUBLES, Alert, Kind, threshold
 from redkeep.model.troubles.fullness import counted_memory, is_memory_low, needed_on_disk
 from redkeep.model.troubles.values import no_room_to_save
-from redkeep.planning.budget import held_by_others, room_for_saves, save_needs
-from redkeep.planning.placing.placement import host_of
-from redkeep.planning.writewarnings import can_raise_maxmemory, failed_saves, maxmemory_of, raise_maxmemory
+from redkeep.model.typed.sizes import human
+from redkeep.planning.health.writewarnings import (
+    can_raise_maxmemory,
+    failed_saves,
+    maxmemory_of,
+    raise_maxmemory,
+)
+from redkeep.planning.memory.budget import held_by_others, room_for_saves, save_needs
+from redkeep.planning.placement.assignment import host_of
 
 _HAS_ROOM = tr("memory and disks have room")
 

@@ -16,7 +16,7 @@ from redkeep.planning.derive import State
 from redkeep.planning.health.nodes import COST_OF_LOST
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.identity import identities
-from redkeep.planning.readdress import readdressed_hosts
+from redkeep.planning.network.readdress import readdressed_hosts
 
 
 def machine_conditions(state: State, unconfirmed: Collection[str]) -> Iterator[Condition]:

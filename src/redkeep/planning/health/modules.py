@@ -14,10 +14,10 @@ from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
 from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
+from redkeep.planning.engine.upgrade import replaced_files
 from redkeep.planning.identity import stored_modules
 from redkeep.planning.modules.files import file_problems
 from redkeep.planning.modules.running import foreign_modules, lacking_modules, module_reason
-from redkeep.planning.upgrade import replaced_files
 
 _SAME = tr("all servers have the same modules")
 #: For a module that was loaded by hand.

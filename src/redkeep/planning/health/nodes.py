@@ -9,20 +9,20 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run, for_each
 from redkeep.model.finding import by_key, listed
 from redkeep.model.health import Advice, Answer, Condition, for_the_fix, to_repair
-from redkeep.model.lockholder import LockHolder
+from redkeep.model.network.transfer import Transfer
 from redkeep.model.slots import SLOTS
+from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import NodeView, Observed, Unreachable
-from redkeep.model.transfer import Transfer
 from redkeep.model.troubles import Kind
-from redkeep.planning.clientlimit import describe_top_client
-from redkeep.planning.datadisk import missing_disk, missing_disk_problem
+from redkeep.planning.datafiles.datadisk import missing_disk, missing_disk_problem
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.failover.switchover import is_primary, replicas_of
 from redkeep.planning.growth.tocluster import one_shard_problem
+from redkeep.planning.health.clientlimit import describe_top_client
 from redkeep.planning.health.replaced import replacement
 from redkeep.planning.health.replicas import full_syncs, sync_conditions
-from redkeep.planning.placing.placement import majority
+from redkeep.planning.placement.assignment import majority
 from redkeep.planning.provision import has_other_credentials, is_started
-from redkeep.planning.switchover import is_primary, replicas_of
 
 COST_OF_LOST = tr("writes that no other host and no backup has are lost")
 _NODES_ANSWER = tr("every node answers")

@@ -9,8 +9,8 @@ from redkeep.model.health import (
     Condition,
 )
 from redkeep.model.topology import Observed
-from redkeep.planning.confirmed import confirmed_primaries
 from redkeep.planning.desired import Desired
+from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
 
 
 def replacement(desired: Desired, observed: Observed) -> Condition | None:

@@ -11,10 +11,10 @@ from redkeep.model.health import (
     Condition,
     for_the_fix,
 )
-from redkeep.model.sizes import duration, human
+from redkeep.model.network.transfer import Transfer, sync_transfer
 from redkeep.model.topology import Observed, Unreachable
-from redkeep.model.transfer import Transfer, sync_transfer
 from redkeep.model.troubles import limit_of
+from redkeep.model.typed.sizes import duration, human
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.limits import is_reported
 

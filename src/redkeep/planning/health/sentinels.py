@@ -11,9 +11,9 @@ from redkeep.model.health import Advice, Condition, for_the_fix, to_repair
 from redkeep.model.topology import Observed, SentinelEntry
 from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
-from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import failover_conditions, refusing_peers
-from redkeep.planning.writewarnings import failed_saves
+from redkeep.planning.failover.quorum import failover_conditions, refusing_peers
+from redkeep.planning.health.writewarnings import failed_saves
+from redkeep.planning.placement.assignment import majority
 
 #: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
 Logins = Mapping[tuple[str, str], bool]

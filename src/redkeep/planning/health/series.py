@@ -1,4 +1,4 @@
-"""Whether each host's package still has the series of the deployment. ``planning/series.py`` has the rule."""
+"""Whether each host's package still has the series of the deployment. ``planning/updates/series.py`` has the rule."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from redkeep.model.advice import Run
 from redkeep.model.health import Advice, Condition
 from redkeep.model.troubles import values
 from redkeep.planning.derive import State
-from redkeep.planning.series import asks_for, running_series, series_changes
+from redkeep.planning.updates.series import asks_for, running_series, series_changes
 
 
 def series_conditions(applied: State, edited: State) -> Iterator[Condition]:

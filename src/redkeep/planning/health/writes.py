@@ -12,8 +12,8 @@ from redkeep.model.health import Advice, Condition, for_the_fix
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.troubles import Kind
 from redkeep.planning.desired import Desired
-from redkeep.planning.switchover import is_primary, is_writable
-from redkeep.planning.writewarnings import ACCEPTS_WRITES, can_raise_maxmemory, refusals
+from redkeep.planning.failover.switchover import is_primary, is_writable
+from redkeep.planning.health.writewarnings import ACCEPTS_WRITES, can_raise_maxmemory, refusals
 
 _MIN_REPLICAS = "min-replicas-to-write"
 #: Error of a test write -> the kind of problem.

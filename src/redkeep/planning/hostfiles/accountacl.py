@@ -8,8 +8,8 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.accounts import EVERYTHING, Account
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.modules import Module
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.modules.installed import Module
 from redkeep.planning.hostfiles.acl import (
     ACCOUNT_MARK,
     TESTER,

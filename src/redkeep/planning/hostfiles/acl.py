@@ -32,9 +32,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from redkeep.messages import tr
-from redkeep.model.commands import allowed_commands, commands_in
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.modules import Module
+from redkeep.model.engine.commands import allowed_commands, commands_in
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.modules.installed import Module
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.quoting import acl_word
@@ -86,7 +86,7 @@ class Secrets(Value):
 
 
 def shard_user(shard: int) -> str:
-    """See ``planning/shardlogins.py``. No account has a slash in its name."""
+    """See ``planning/accounts/shardlogins.py``. No account has a slash in its name."""
     return f"{REPLICATION}/{shard + 1}"
 
 

@@ -15,12 +15,12 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, key_slot
 from redkeep.model.troubles import shell_limits
 from redkeep.model.values import Value
-from redkeep.planning.budget import shell_sizes
 from redkeep.planning.hostfiles.acl import PROBE, WATCH
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.placing.addresses import AddressPlan
-from redkeep.planning.placing.placement import PlacedNode
+from redkeep.planning.memory.budget import shell_sizes
+from redkeep.planning.network.addresses import AddressPlan
+from redkeep.planning.placement.assignment import PlacedNode
 
 #: A full sync can fill a thin link, and a TLS handshake then takes seconds.
 _QUERY_SECONDS = 6

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from redkeep.model.deploymentfile.spec import Mode, Persistence
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.tlsstage import (
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.network.tlsstage import (
     TLS_OFFSET,
 )
 from redkeep.model.topology import Address

@@ -15,17 +15,17 @@ from dataclasses import field
 from itertools import product
 
 from redkeep.hostscripts import LAUNCHER
-from redkeep.model.containers import PROXY_ADDRESS
+from redkeep.model.containers.bridges import PROXY_ADDRESS
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.files import RemoteFile
-from redkeep.model.proxy import OLD_SERVER, OldServer
+from redkeep.model.endpoint import OLD_SERVER, OldServer
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.failover.quorum import ORDERED_EPOCHS
 from redkeep.planning.hostfiles.acl import ENDPOINT, Secrets, digest, endpoint_rule
 from redkeep.planning.hostfiles.layout import ProxyLayout
 from redkeep.planning.hostfiles.units import DENIED_CALLS, OPEN_FILES
-from redkeep.planning.quorum import ORDERED_EPOCHS
 
 #: At this address and the endpoint's port, the proxy reports its state over HTTP. So it needs no second port.
 STATE_ADDRESS = "127.0.0.2"

@@ -10,9 +10,9 @@ import hashlib
 from collections.abc import Collection, Iterable, Mapping
 
 from redkeep.hostscripts import invocation
-from redkeep.model.containers import NO_CONTAINERS, Containers
+from redkeep.model.containers.bridges import NO_CONTAINERS, Containers
 from redkeep.model.deploymentfile.hosts import merge_cidrs
-from redkeep.model.hostfirewall import PortRule
+from redkeep.model.firewall import PortRule
 from redkeep.model.slots import SlotRange, to_ranges
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.layout import Layout
@@ -49,7 +49,7 @@ def filter_script(
     ipv6: bool,
     containers: Containers = NO_CONTAINERS,
 ) -> str:
-    """Returns the rules of ``nftables_rules`` (placing/firewall.py) for iptables. Without ``allowed``, only the bus.
+    """Returns the rules of ``nftables_rules`` (planning/firewall/rules.py) for iptables. Without ``allowed``, only the bus.
 
     They are in the table mangle, where neither ``iptables -F`` nor an earlier ACCEPT rule affects them.
     """

@@ -12,7 +12,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env, modules.conf
   6379/data/                the server's files: node.conf, nodes.conf, dump.rdb, appendonlydir
-                            with data_dir, a link to DATA_DIR/<deployment>/6379/data (planning/datadisk.py)
+                            with data_dir, a link to DATA_DIR/<deployment>/6379/data (planning/datafiles/datadisk.py)
   sentinel-26379/...        the same for a Sentinel, whose data/sentinel.conf Redkeep writes only once
 """
 
@@ -140,9 +140,9 @@ class Layout(Value):
     window_settings = _Path("{base}/window/settings")
     window_memory = _Path("{base}/window/memory.json")
     window_log = _Path("{base}/window/log")
-    #: How the last round has ended (``model/lastround.py``).
+    #: How the last round has ended (``model/window/lastround.py``).
     window_last = _Path("{base}/window/last.json")
-    #: What ran before the last reboot, until all of it runs again (``hosts/upkeep.py``).
+    #: What ran before the last reboot, until all of it runs again (``hosts/facts/upkeep.py``).
     before_reboot = _Path("{base}/before-reboot")
     #: Exists while this host cannot read the makers' list of releases.
     window_unread = _Path("{base}/window/unread")
@@ -156,7 +156,7 @@ class Layout(Value):
     window_service_file = _Path("/etc/systemd/system/redkeep-{name}-window.service")
     #: The variables of the key ``http_proxy``, readable only by root.
     http_proxy = _Path("{base}/http-proxy")
-    #: See ``planning/memoryreserve.py``.
+    #: See ``planning/memory/reserve.py``.
     memory_reserve = _Path("{base}/memory-reserve")
     #: See ``hostfiles/series.py``. apt ignores a file with another extension than .pref, and no name has a dot.
     #: The first file that has a pin for a version counts.

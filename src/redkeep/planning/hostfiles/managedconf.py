@@ -12,8 +12,8 @@ from collections.abc import Collection, Mapping
 from functools import lru_cache
 
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
-from redkeep.model.engine import Engine
-from redkeep.model.serverdefaults import EngineDefaults, defaults_of, usual_name
+from redkeep.model.engine.serverdefaults import EngineDefaults, defaults_of, usual_name
+from redkeep.model.engine.versions import Engine
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import NodePaths

@@ -1,10 +1,10 @@
-"""The syntax of Redkeep's nftables tables. ``placing/firewall.py`` and ``proxyfilter.py`` decide their rules."""
+"""The syntax of Redkeep's nftables tables. ``planning/firewall/rules.py`` and ``proxyfilter.py`` decide their rules."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from redkeep.model.containers import Containers
+from redkeep.model.containers.bridges import Containers
 from redkeep.model.slots import to_ranges
 from redkeep.planning.hostfiles import units
 

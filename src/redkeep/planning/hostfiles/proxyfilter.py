@@ -3,8 +3,8 @@ same network could otherwise reach the proxy at the address of Docker's bridge."
 
 from __future__ import annotations
 
-from redkeep.model.containers import Containers
-from redkeep.model.files import RemoteFile
+from redkeep.model.containers.bridges import Containers
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.hostfiles import iptables, nftables, units
 from redkeep.planning.hostfiles.layout import Layout
 

@@ -13,11 +13,10 @@ import re
 from collections.abc import Mapping
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Capability, Engine
-from redkeep.model.privateranges import is_public
-from redkeep.model.serverdefaults import defaults_of
-from redkeep.model.sizes import parse_size
-from redkeep.model.tlsstage import (
+from redkeep.model.engine.serverdefaults import defaults_of
+from redkeep.model.engine.versions import Capability, Engine
+from redkeep.model.network.privateranges import is_public
+from redkeep.model.network.tlsstage import (
     FROZEN_QUORUM,
     PORT_OFFSETS,
     TLS_OFFSET,
@@ -25,6 +24,7 @@ from redkeep.model.tlsstage import (
     TlsStage,
 )
 from redkeep.model.topology import BUS_OFFSET
+from redkeep.model.typed.sizes import parse_size
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.quoting import quote

@@ -5,10 +5,10 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from redkeep.hostscripts import invocation
-from redkeep.model import pgpkey
-from redkeep.model.engine import EngineRequest
-from redkeep.model.files import RemoteFile
-from redkeep.model.repository import platform_of
+from redkeep.model.engine import pgpkey
+from redkeep.model.engine.repository import platform_of
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout, RepositoryPaths
 from redkeep.planning.hostfiles.series import outside_series

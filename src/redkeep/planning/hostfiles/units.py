@@ -31,7 +31,7 @@ class HostSystem(Value):
     systemd_version: int = _TMPFILES_WITH_DASH
     #: the folders outside the deployment's folder in which servers have or will have their data
     data_folders: tuple[str, ...] = ()
-    #: the services of the tunnels to other hosts (``planning/tunnels.py``)
+    #: the services of the tunnels to other hosts (``planning/network/tunnels.py``)
     tunnel_units: tuple[str, ...] = ()
 
     def has_data_in(self, *parents: str) -> bool:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from redkeep.hostscripts import LAUNCHER, script
 from redkeep.messages import tr
-from redkeep.model.engine import Capability, Engine, EngineRequest
-from redkeep.model.files import RemoteFile
-from redkeep.model.timezones import rule_of
-from redkeep.model.window import Window
+from redkeep.model.engine.versions import Capability, Engine, EngineRequest
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.typed.timezones import rule_of
+from redkeep.model.window.hours import Window
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.units import HostSystem
@@ -20,7 +20,7 @@ from redkeep.planning.hostfiles.units import HostSystem
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.planning.hostfiles.alerts import LookSettings
-    from redkeep.planning.placing.placement import PlacedNode
+    from redkeep.planning.placement.assignment import PlacedNode
 
 
 def allows_outage(spec: Spec) -> bool:

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from redkeep.messages import tr
-from redkeep.model.engine import Flavor
+from redkeep.model.engine.versions import Flavor
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.health import Advice
-from redkeep.model.modules import MAKERS_FILES, ModuleFile, title_of
+from redkeep.model.modules.installed import MAKERS_FILES, ModuleFile, title_of
 
 
 class FileProblem(NamedTuple):

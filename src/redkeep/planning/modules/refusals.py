@@ -8,9 +8,9 @@ from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.checks import search_problems
 from redkeep.model.deploymentfile.yamltext import Problem
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.finding import by_key, listed
-from redkeep.model.modules import title_of
+from redkeep.model.modules.installed import title_of
 from redkeep.planning.derive import State
 from redkeep.planning.modules.files import file_problems
 from redkeep.planning.modules.running import foreign_modules

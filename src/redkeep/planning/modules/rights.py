@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from redkeep.model.modules import (
+from redkeep.model.modules.installed import (
     ADMINISTERS,
     CLAIMS_WRITES,
     DANGEROUS,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.messages import joined, tr
 from redkeep.model.finding import listed
-from redkeep.model.modules import Module, ModuleTrial
+from redkeep.model.modules.installed import Module, ModuleTrial
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.modules import Module, ModuleTrial
+from redkeep.model.modules.installed import Module, ModuleTrial
 from redkeep.model.topology import Observed
 from redkeep.planning.identity import stored_modules
-from redkeep.planning.placing.membership import Membership
+from redkeep.planning.placement.membership import Membership
 
 
 def wanted_modules(

@@ -7,15 +7,15 @@ from dataclasses import field
 
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
+from redkeep.model.engine.process import Package
 from redkeep.model.finding import listed
-from redkeep.model.packageversions import newest_fix, version_matches
-from redkeep.model.process import Package
-from redkeep.model.updates import DueRestart
-from redkeep.model.upkeep import Refusal
+from redkeep.model.restarts.upkeep import Refusal
+from redkeep.model.updates.fixes import DueRestart
+from redkeep.model.updates.packageversions import newest_fix, version_matches
 from redkeep.model.values import Value
+from redkeep.planning.engine.upgrade import program_is_replaced
 from redkeep.planning.hostfiles.layout import NodePaths
-from redkeep.planning.stopping.guard import Evidence, Stop, foreseen
-from redkeep.planning.upgrade import program_is_replaced
+from redkeep.planning.restarts.stopping.guard import Evidence, Stop, foreseen
 
 _REBOOT = ("restart", "--reboot")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from redkeep.model.topology import NodeView
-from redkeep.planning.stopping.health import Views, followers, may_be_promoted, role_of
+from redkeep.planning.restarts.stopping.health import Views, followers, may_be_promoted, role_of
 
 
 def without_failover(views: Views, *, has_failover: bool, rebooted: Collection[str] = ()) -> frozenset[str]:

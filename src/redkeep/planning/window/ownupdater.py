@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import combinations
 
-from redkeep.model.ownupdater import OwnReboot, RebootsTogether
 from redkeep.model.topology import HostFacts
+from redkeep.model.window.ownupdater import OwnReboot, RebootsTogether
 
 _DAY_MINUTES = 24 * 60
 #: The minutes that a host needs to return, and its servers to be in sync.

@@ -6,9 +6,9 @@ import math
 from typing import Any
 
 from redkeep.messages import joined, tr
-from redkeep.model.lastround import LastRound
-from redkeep.model.sizes import duration
+from redkeep.model.typed.sizes import duration
 from redkeep.model.values import Value
+from redkeep.model.window.lastround import LastRound
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.window import allows_outage, no_failover_reason, reboot_outage_reason
 

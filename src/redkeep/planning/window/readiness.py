@@ -1,18 +1,18 @@
-"""Why no turn can begin, besides what ``planning/stopping/`` says about each stop."""
+"""Why no turn can begin, besides what ``planning/restarts/stopping/`` says about each stop."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
 from redkeep.messages import tr
+from redkeep.model.endpoint import FRONT
 from redkeep.model.finding import listed
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.proxy import FRONT
-from redkeep.model.sizes import duration
+from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import HostFacts, NodeView
+from redkeep.model.typed.sizes import duration
 from redkeep.planning.hostfiles.layout import NodePaths
-from redkeep.planning.stopping.guard import might_not_start
-from redkeep.planning.stopping.health import Views
+from redkeep.planning.restarts.stopping.guard import might_not_start
+from redkeep.planning.restarts.stopping.health import Views
 
 #: Seconds by which clocks may differ without being named as a cause.
 _CLOCK_SECONDS = 60

@@ -10,19 +10,19 @@ from typing import Any, Literal
 from redkeep.messages import joined, tr, trn
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.repository import platform_of
 from redkeep.model.finding import by_key, listed
-from redkeep.model.lastround import LastRound
-from redkeep.model.lockholder import LockHolder
-from redkeep.model.process import Package
-from redkeep.model.repository import platform_of
-from redkeep.model.timezones import rule_of, zone_of
-from redkeep.model.updates import Updates
-from redkeep.model.upkeep import Refusal, Upkeep
+from redkeep.model.restarts.upkeep import Refusal, Upkeep
+from redkeep.model.state.lockholder import LockHolder
+from redkeep.model.typed.timezones import rule_of, zone_of
+from redkeep.model.updates.fixes import Updates
 from redkeep.model.values import Value
-from redkeep.model.window import Period, Window
+from redkeep.model.window.hours import Period, Window
+from redkeep.model.window.lastround import LastRound
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.window import no_reboot_reason, no_restart_reason
-from redkeep.planning.stopping.guard import Evidence
+from redkeep.planning.restarts.stopping.guard import Evidence
 from redkeep.planning.window.due import (
     Policy,
     Signs,

@@ -7,14 +7,14 @@ from datetime import UTC, datetime
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.endoflife import is_distro_package, maintained_series
-from redkeep.model.engine import Engine, Flavor, Version
-from redkeep.model.engineverdict import judge, why_unmaintained
-from redkeep.model.packageversions import is_newer, newest_first, series_of
-from redkeep.model.process import Package
-from redkeep.model.repository import platform_of
+from redkeep.model.engine.endoflife import is_distro_package, maintained_series
+from redkeep.model.engine.process import Package
+from redkeep.model.engine.repository import platform_of
+from redkeep.model.engine.verdict import judge, why_unmaintained
+from redkeep.model.engine.versions import Engine, Flavor, Version
+from redkeep.model.restarts.upkeep import Refusal
 from redkeep.model.topology import HostFacts
-from redkeep.model.upkeep import Refusal
+from redkeep.model.updates.packageversions import is_newer, newest_first, series_of
 
 #: Ubuntu's release -> the Valkey in its component main. The makers publish nothing for these releases.
 _IN_MAIN = {"26.04": Engine("valkey", Version(9, 0))}

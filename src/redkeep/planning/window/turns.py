@@ -14,12 +14,12 @@ from typing import Any, Literal
 
 from redkeep.messages import tr
 from redkeep.model.finding import listed
-from redkeep.model.sizes import duration
+from redkeep.model.typed.sizes import duration
 
 #: How far a turn is. The voters repeat it, and the holder begins a step only after they have.
 Step = Literal["", "ask", "install", "restart", "reboot", "finish"]
 
-#: Seconds for which the holder may be silent: in a reboot (as in ``run/steps/reboot.py``), and in any other step.
+#: Seconds for which the holder may be silent: in a reboot (as in ``run/steps/restarts/reboot.py``), and in any other step.
 REBOOT_SECONDS, SILENT_SECONDS = 600, 90
 #: Seconds for which any other host may be silent. That is no planned change, and the locks hold back the alerts.
 _VOTER_SECONDS = 45

@@ -21,7 +21,7 @@ from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
 from redkeep.messages import tr
-from redkeep.model.formats import MALFORMED, Format
+from redkeep.model.state.formats import MALFORMED, Format
 from redkeep.rescue.disk.journal import journal_warning
 from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
 from redkeep.rescue.disk.tree import Tree, text_of

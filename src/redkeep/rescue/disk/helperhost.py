@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RefusedError, UnreadableData
-from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import offer_keys
+from redkeep.hosts.ssh.hostkeys import Accept, HostKeys
+from redkeep.hosts.ssh.sessions import offer_keys
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
@@ -59,7 +59,7 @@ def _host_and_paths(source: str, accept: Accept) -> tuple[Host, list[str]]:
                 tr("only root may mount"), where=source, next=tr("run the same command with sudo")
             )
         return LocalHost(), [str(Path(source).resolve())]
-    from redkeep.hosts.ssh import SshHost
+    from redkeep.hosts.ssh.host import SshHost
 
     login, paths = remote
     return SshHost(login.rpartition("@")[2], login, HostKeys.of(None, accept)), paths

@@ -14,7 +14,7 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.rescue.isolation import run_isolated
 

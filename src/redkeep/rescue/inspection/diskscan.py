@@ -9,7 +9,7 @@ from fnmatch import fnmatchcase
 from posixpath import normpath
 
 from redkeep.messages import tr
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.rescue.disk.tree import (
     MAX_TEXT_BYTES,
     Stat,

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from redkeep.messages import tr
-from redkeep.model.privateranges import is_public
+from redkeep.model.network.privateranges import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import attacked_through_redis, has_suspicious_dir

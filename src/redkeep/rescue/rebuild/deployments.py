@@ -14,8 +14,8 @@ from redkeep.messages.language import ENGLISH
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
-from redkeep.model.modules import BUILT_IN
-from redkeep.model.sizes import format_size, parse_size
+from redkeep.model.modules.installed import BUILT_IN
+from redkeep.model.typed.sizes import format_size, parse_size
 from redkeep.rescue.redis.datasets import DataSet, choose, in_order_of_choice
 from redkeep.usecases.init import host_lines, one_line, scalar
 

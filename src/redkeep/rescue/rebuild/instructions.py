@@ -17,7 +17,7 @@ from redkeep.messages import joined, tr
 from redkeep.messages.language import CHINESE, ENGLISH, language
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
 from redkeep.rescue.notextracted import (

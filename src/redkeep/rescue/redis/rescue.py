@@ -41,8 +41,8 @@ from redkeep.keys.tempserver import (
 from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
-from redkeep.model.commands import command_categories
-from redkeep.model.engine import Capability, Engine, EngineRequest, Version, oldest_that_reads
+from redkeep.model.engine.commands import command_categories
+from redkeep.model.engine.versions import Capability, Engine, EngineRequest, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.helperhost import absolute_source, parse_remote
 from redkeep.rescue.disk.tree import error_text, text_of

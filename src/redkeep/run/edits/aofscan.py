@@ -9,7 +9,7 @@ from dataclasses import replace
 from redkeep.errors import HostError
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
-from redkeep.model.checkup import Unreplayable
+from redkeep.model.doctor.checkup import Unreplayable
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.replay import WITHOUT_LOSS, denied_writes

@@ -16,17 +16,17 @@ from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
 from redkeep.model.deploymentfile.load import load_with_lines
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
-from redkeep.model.serverdefaults import usual_name
-from redkeep.model.typedtext import NotText, decode
+from redkeep.model.engine.serverdefaults import usual_name
+from redkeep.model.typed.text import NotText, decode
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.limits import Clients, limit_problems
 from redkeep.planning.edits.replay import replay_problems
 from redkeep.planning.edits.settings import edited_settings
+from redkeep.planning.engine.upgrade import awaits_engine
 from redkeep.planning.hostfiles import acl
 from redkeep.planning.modules.refusals import module_refusals
 from redkeep.planning.provision import changed_files
-from redkeep.planning.upgrade import awaits_engine
 from redkeep.run.session import Session
 from redkeep.wire import replies
 

@@ -9,13 +9,13 @@ from contextlib import suppress
 from dataclasses import replace
 
 from redkeep.errors import EngineError, HostError, WireError
-from redkeep.hosts.modulefiles import read_module_files
+from redkeep.hosts.facts.modulefiles import read_module_files
 from redkeep.install import bundled
 from redkeep.install.installation import Installation
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.modules import ModuleSpec
-from redkeep.model.engine import EngineRequest, Installed
-from redkeep.model.modules import FileFault, ModuleFile, ModuleTrial, candidate_paths, load_line
+from redkeep.model.engine.versions import EngineRequest, Installed
+from redkeep.model.modules.installed import FileFault, ModuleFile, ModuleTrial, candidate_paths, load_line
 from redkeep.model.topology import HostFacts
 from redkeep.planning.identity import stored_modules
 from redkeep.run.edits.trialserver import NotStarted, trial_server

@@ -23,9 +23,9 @@ from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import until_saved
 from redkeep.planning.edits.settings import PERSISTENCE, edited_settings, settings_as_before
-from redkeep.planning.filesettings import path_of
+from redkeep.planning.engine.upgrade import awaits_engine, upgrade_reason
 from redkeep.planning.hostfiles.managedconf import saved_settings, server_file
-from redkeep.planning.upgrade import awaits_engine, upgrade_reason
+from redkeep.planning.migrate.filesettings import path_of
 from redkeep.run.context import Context
 from redkeep.run.edits.checks import lines_of
 from redkeep.run.edits.harm import (

@@ -10,8 +10,8 @@ from dataclasses import field
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.messages import tr
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
-from redkeep.model.engine import Installed
-from redkeep.model.serverdefaults import EngineDefaults
+from redkeep.model.engine.serverdefaults import EngineDefaults
+from redkeep.model.engine.versions import Installed
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired

@@ -16,7 +16,7 @@ from redkeep.errors import EngineError, WireError
 from redkeep.hosts.asunit import as_unit
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
-from redkeep.model.engine import Installed
+from redkeep.model.engine.versions import Installed
 from redkeep.planning.hostfiles.managedconf import config_lines
 from redkeep.planning.hostfiles.units import OPEN_FILES, trial_sandbox
 from redkeep.run.fleet import Fleet

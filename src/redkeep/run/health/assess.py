@@ -14,20 +14,20 @@ from dataclasses import replace
 from redkeep.errors import RedkeepError
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import hosts_behind
-from redkeep.model.checkup import BackupTimes, MigrationStatus
+from redkeep.model.backup.running import RunningBackup
+from redkeep.model.doctor.checkup import BackupTimes, MigrationStatus
 from redkeep.model.health import (
     Advice,
     Condition,
     Health,
     Topic,
 )
-from redkeep.model.partner import Partner
-from redkeep.model.runningbackup import RunningBackup
+from redkeep.model.migrate.otherdeployment import Partner
+from redkeep.model.network.transfer import RateMeter, Transfer
+from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Observed
-from redkeep.model.transfer import RateMeter, Transfer
 from redkeep.model.values import Value
-from redkeep.planning import restore
+from redkeep.planning.backup import restore
 from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.backups import backup_conditions, last_backup_condition
@@ -59,25 +59,25 @@ from redkeep.planning.health.series import series_conditions
 from redkeep.planning.health.writes import write_conditions
 from redkeep.planning.hostfiles.acl import CLOSED, CLOSED_MARK
 from redkeep.planning.identity import identities
-from redkeep.planning.migration.record import MIGRATE
-from redkeep.planning.migration.texts import status_of
-from redkeep.planning.nextstart import next_start_conditions
-from redkeep.planning.ownprogram import own_program_conditions
+from redkeep.planning.migrate.record import MIGRATE
+from redkeep.planning.migrate.texts import status_of
 from redkeep.planning.planner import steps_left
+from redkeep.planning.restarts.nextstart import next_start_conditions
+from redkeep.planning.takeover.ownprogram import own_program_conditions
 from redkeep.run.fleet import Fleet
 from redkeep.run.health.applied import as_applied, is_comparable
 from redkeep.run.health.backuptimes import backup_times
 from redkeep.run.health.certificates import certificate_conditions
+from redkeep.run.health.endpoint import proxy_conditions
 from redkeep.run.health.loadfailures import recovery_conditions
 from redkeep.run.health.networkcut import sides_of
 from redkeep.run.health.nodeprobes import Probes, probe_nodes
 from redkeep.run.health.postponed import Postponing, ask_door
-from redkeep.run.health.proxies import proxy_conditions
 from redkeep.run.health.replicalag import lag_conditions
 from redkeep.run.health.verdict import verdict
 from redkeep.run.jobs.lastrestore import given_up_conditions
-from redkeep.run.migration.job import with_first_step
-from redkeep.run.migration.observing import migration_facts
+from redkeep.run.migrate.job import with_first_step
+from redkeep.run.migrate.observing import migration_facts
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.session import Session

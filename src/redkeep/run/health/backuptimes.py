@@ -14,9 +14,9 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.tools import NEEDED
 from redkeep.hostscripts import invocation
 from redkeep.messages.recognition import recognized
-from redkeep.model.checkup import BackupTimes
-from redkeep.model.files import RemoteFile
-from redkeep.model.runningbackup import RunningBackup
+from redkeep.model.backup.running import RunningBackup
+from redkeep.model.doctor.checkup import BackupTimes
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.model.troubles import limit_of
 from redkeep.planning.derive import State

@@ -8,14 +8,14 @@ import shlex
 from redkeep.errors import EngineError, HostError
 from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
-from redkeep.model.damagedcommand import judged_failure
+from redkeep.model.datafiles.damagedcommand import judged_failure
+from redkeep.model.datafiles.loadfailure import LoadFailure
 from redkeep.model.health import Condition
-from redkeep.model.loadfailure import LoadFailure
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.failover.recovery import intact_copy, load_remedy, loading_copy, promotions
 from redkeep.planning.health.modules import file_conditions
 from redkeep.planning.identity import stored_modules
-from redkeep.planning.recovery import intact_copy, load_remedy, loading_copy, promotions
 from redkeep.run.fleet import Fleet
 
 #: Enough for several starts. A start logs about 2 kB.

@@ -9,7 +9,7 @@ from redkeep.planning.health.cuts import sides, with_cut
 from redkeep.planning.health.hosts import open_port_conditions
 from redkeep.planning.health.nodes import node_conditions
 from redkeep.planning.health.sentinels import sentinel_conditions
-from redkeep.planning.placing.probes import wanted_probes
+from redkeep.planning.network.probes import wanted_probes
 from redkeep.run.fleet import Fleet
 
 

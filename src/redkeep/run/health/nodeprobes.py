@@ -10,8 +10,8 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.observe.healthprobes import SUBSCRIBERS, empty_write, logged_in_sentinels
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.planning.health.sentinels import FAILOVER_COMMANDS, Logins
-from redkeep.planning.switchover import is_primary
 from redkeep.run.fleet import Fleet
 from redkeep.wire import replies
 from redkeep.wire.client import Arg, Reply

@@ -16,8 +16,8 @@ from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
-from redkeep.planning.migration.facts import Facts
-from redkeep.planning.switchover import replica_to_promote
+from redkeep.planning.failover.switchover import replica_to_promote
+from redkeep.planning.migrate.facts import Facts
 from redkeep.run.door import GUARDS, blocked_by
 from redkeep.run.leftout import leave_out_missing
 from redkeep.run.preconditions import require_majority

@@ -11,8 +11,8 @@ from redkeep.messages import tr
 from redkeep.model.health import Condition
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.failover.switchover import is_primary, replicas_of
 from redkeep.planning.health.replicas import MAX_BEHIND_S, lag_condition
-from redkeep.planning.switchover import is_primary, replicas_of
 from redkeep.run.fleet import Fleet
 from redkeep.run.waiting import wait_for
 from redkeep.wire import replies

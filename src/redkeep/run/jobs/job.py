@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 from redkeep.errors import HostError, LockedError, RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.hosts.detach import systemd_run
-from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hosts.facts.host import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.install import runtime
 from redkeep.messages import Message, joined, tr, tr_in
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Event, Note, Progress, Waiting
-from redkeep.model.files import RemoteFile
-from redkeep.model.formats import MALFORMED
-from redkeep.model.lockholder import job_line
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.state.formats import MALFORMED
+from redkeep.model.state.lockholder import job_line
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.jobs.records import JOB, JobDied, error_from_json

@@ -10,8 +10,8 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.health import Advice, Condition
+from redkeep.planning.backup.restore import REQUEST_KEY
 from redkeep.planning.derive import State
-from redkeep.planning.restore import REQUEST_KEY
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB
 from redkeep.run.session import Session

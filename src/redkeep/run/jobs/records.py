@@ -7,7 +7,7 @@ from typing import Any, get_args
 from redkeep import errors
 from redkeep.errors import ErrorKind, RedkeepError
 from redkeep.messages import tr
-from redkeep.model.formats import Format
+from redkeep.model.state.formats import Format
 from redkeep.run.jobs.texts import marks_of, with_marks
 
 #: The format of all files of a job. The file ``about`` has the number.

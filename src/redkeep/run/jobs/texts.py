@@ -10,7 +10,7 @@ from typing import Any
 from redkeep.messages import transfer
 from redkeep.messages.text import Suggestion
 from redkeep.model.advice import SUBJECT, Run, again
-from redkeep.model.formats import MALFORMED
+from redkeep.model.state.formats import MALFORMED
 
 
 def marks_of(*texts: str) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Ends the wait of restarted servers for one with newer data (``planning/awaiting.py``)."""
+"""Ends the wait of restarted servers for one with newer data (``planning/copies/awaiting.py``)."""
 
 from __future__ import annotations
 

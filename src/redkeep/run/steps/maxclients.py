@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from redkeep.errors import EngineError
-from redkeep.hosts.facts import listeners
-from redkeep.hosts.tcpconnections import TcpConnection, connections
+from redkeep.hosts.facts.host import listeners
+from redkeep.hosts.facts.tcpconnections import TcpConnection, connections
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.plan import Step

@@ -10,7 +10,7 @@ from redkeep.install.installation import Installation
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.upgrade import program_is_replaced, replaced_files
+from redkeep.planning.engine.upgrade import program_is_replaced, replaced_files
 from redkeep.run.context import Context
 
 

@@ -20,20 +20,20 @@ from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.datafiles.loadfailure import SALVAGED, load_failure
 from redkeep.model.events import Note
-from redkeep.model.loadfailure import SALVAGED, load_failure
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
+from redkeep.planning.failover.recovery import intact_copy, load_remedy, silent_copies
 from redkeep.planning.hostfiles.units import STOP_SECONDS
 from redkeep.planning.provision import is_started
-from redkeep.planning.recovery import intact_copy, load_remedy, silent_copies
-from redkeep.planning.sentinelfile import FileEdit
+from redkeep.planning.replication.sentinelfile import FileEdit
 from redkeep.run.context import Context
 from redkeep.run.edits.trialserver import rejected_setting
 from redkeep.run.health.loadfailures import require_loadable
-from redkeep.run.replicas import (
+from redkeep.run.replication.replicas import (
     STALL_SECONDS,
     saving_seconds,
     sync_state,

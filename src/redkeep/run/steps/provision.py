@@ -6,13 +6,13 @@ import asyncio
 import shlex
 
 from redkeep.errors import CommandFailed, EngineError
-from redkeep.hosts.processes import package_of
+from redkeep.hosts.facts.processes import package_of
 from redkeep.hostscripts import invocation
 from redkeep.install import installers
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import Installed
+from redkeep.model.engine.versions import Installed
 from redkeep.model.events import Approval, risk_question
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts
@@ -23,7 +23,6 @@ from redkeep.planning.hostfiles.layout import RepositoryPaths
 from redkeep.planning.hostfiles.repository import forget_keys_script, refresh_script, remove_unused_script
 from redkeep.planning.hostfiles.unixsocket import chown_command, link_command
 from redkeep.planning.hostfiles.window import remove_window_script
-from redkeep.planning.packageflaws import package_risk, package_verdict
 from redkeep.planning.provision import (
     changed_files,
     has_unwanted_alerts,
@@ -32,8 +31,9 @@ from redkeep.planning.provision import (
     stopped_timers,
     unwanted_series_files,
 )
+from redkeep.planning.updates.packageflaws import package_risk, package_verdict
 from redkeep.run.context import Context
-from redkeep.run.steps.datafolder import save_again
+from redkeep.run.steps.datafiles.datafolder import save_again
 
 #: The shell's exit status for a program that exists but cannot be executed.
 _NOT_RUNNABLE = 126

@@ -1,4 +1,4 @@
-"""The step of ``planning/readdress.py``. It leaves some nodes stopped, and the next steps start them."""
+"""The step of ``planning/network/readdress.py``. It leaves some nodes stopped, and the next steps start them."""
 
 from __future__ import annotations
 
@@ -11,12 +11,18 @@ from redkeep.hostscripts import invocation
 from redkeep.model.plan import Step
 from redkeep.planning.cluster import node_ids
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.readdress import has_lost_its_bind, has_new_address, is_crossed, is_down, is_set_up
-from redkeep.planning.replication import current_primary
+from redkeep.planning.network.readdress import (
+    has_lost_its_bind,
+    has_new_address,
+    is_crossed,
+    is_down,
+    is_set_up,
+)
+from redkeep.planning.replication.replicas import current_primary
 from redkeep.run.context import Context
 from redkeep.run.steps.processes import stop
 from redkeep.run.steps.provision import write_files
-from redkeep.run.steps.restarts import save_at_shutdown
+from redkeep.run.steps.restarts.node import save_at_shutdown
 from redkeep.tasks import raise_first_error
 
 

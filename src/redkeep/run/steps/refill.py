@@ -1,4 +1,4 @@
-"""The parts of the step ``refill`` (``planning/refill.py``) that need no backup store."""
+"""The parts of the step ``refill`` (``planning/backup/refill.py``) that need no backup store."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.topology import REFILL_MARK
 from redkeep.run.context import Context
-from redkeep.run.steps.sentinels import point_sentinels_to
+from redkeep.run.steps.replication.sentinels import point_sentinels_to
 
 
 async def refuse(context: Context, step: Step) -> None:

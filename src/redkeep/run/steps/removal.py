@@ -11,8 +11,8 @@ from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.kept import possible_losses
-from redkeep.model.lossnotices import missing_writes
+from redkeep.model.copies.kept import possible_losses
+from redkeep.model.copies.lossnotices import missing_writes
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -20,11 +20,11 @@ from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
 from redkeep.planning.hostfiles.repository import remove_unused_script
 from redkeep.planning.hostfiles.window import remove_window_script
-from redkeep.planning.ownprogram import copies_folder
-from redkeep.run.backuphooks import pass_on_owner
+from redkeep.planning.takeover.ownprogram import copies_folder
+from redkeep.run.backup import pass_on_owner
 from redkeep.run.context import Context
-from redkeep.run.replicas import wait_for_node
-from redkeep.run.steps.hostfirewall import close_all_script
+from redkeep.run.replication.replicas import wait_for_node
+from redkeep.run.steps.firewall import close_all_script
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.waiting import Pending, wait_for
 

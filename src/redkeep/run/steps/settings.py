@@ -7,9 +7,9 @@ import shlex
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
 from redkeep.model.plan import Step
-from redkeep.planning.accountrights import locked_out_users
+from redkeep.planning.accounts.rights import locked_out_users
 from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.settings import is_editable
@@ -17,7 +17,7 @@ from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
 from redkeep.planning.hostfiles.redisconf import creation_settings, setting_bytes
 from redkeep.run.context import Context
 from redkeep.run.edits.harm import Harm
-from redkeep.run.steps.persistence import rewrite_aof
+from redkeep.run.steps.datafiles.persistence import rewrite_aof
 from redkeep.run.waiting import POLL, wait_for
 from redkeep.wire.replies import cluster_view, text
 

@@ -18,33 +18,33 @@ from redkeep.errors import EngineError, RefusedError, ReplyError
 from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
+from redkeep.model.datafiles.unloadedkeys import aof_name
 from redkeep.model.deploymentfile.accounts import RESERVED
-from redkeep.model.files import RemoteFile
+from redkeep.model.doctor.configrewrite import rewrite_hazard
+from redkeep.model.engine.process import ProcessFacts
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.plan import Step
-from redkeep.model.process import ProcessFacts
-from redkeep.model.rewriting import rewrite_hazard
 from redkeep.model.topology import NodeView
-from redkeep.model.unloaded import aof_name
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.heldback import files_for
 from redkeep.planning.hostfiles.acl import SENTINEL
 from redkeep.planning.hostfiles.managedconf import config_lines
 from redkeep.planning.hostfiles.unixsocket import owner_file
-from redkeep.planning.oldservers.sharedlogin import predates_users
-from redkeep.planning.oldservers.starters import PROGRAM
 from redkeep.planning.provision import changed_files
-from redkeep.planning.takeover import (
+from redkeep.planning.takeover.plan import (
     ORIGINAL_CONFIG,
     bus_problem,
     kept_folder,
     outdated_replicas,
     preparation_commands,
 )
+from redkeep.planning.takeover.sharedlogin import predates_users
+from redkeep.planning.takeover.starters import PROGRAM
 from redkeep.run.context import Context, reports_primary
-from redkeep.run.oldnodes import REPLACE_LIMIT, TAKEOVER_UNIT
 from redkeep.run.steps.processes import wait_until_linked, wait_until_ready
-from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN
-from redkeep.run.steps.stopping import wait_for_others
+from redkeep.run.steps.restarts.node import SAVE_AT_SHUTDOWN
+from redkeep.run.steps.restarts.stopping import wait_for_others
+from redkeep.run.takeover import REPLACE_LIMIT, TAKEOVER_UNIT
 from redkeep.tasks import raise_first_error
 from redkeep.wire.replies import text as text_of
 
@@ -164,7 +164,7 @@ def _lines_of_start_command(view: NodeView, process: ProcessFacts) -> str:
 
 
 async def use_own_users(context: Context, step: Step) -> None:
-    """Ends the shared login (``planning/oldservers/sharedlogin.py``). Servers come last: they show that it is needed."""
+    """Ends the shared login (``planning/takeover/sharedlogin.py``). Servers come last: they show that it is needed."""
     views = context.observed.views
     for node in (n for n in context.desired.sentinels if n.name in views):
         login = ("auth-user", SENTINEL, "auth-pass", context.passwords["sentinel"])

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.state.localstate import LocalState
 
 _FILE = "entered.json"

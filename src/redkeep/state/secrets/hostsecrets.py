@@ -19,7 +19,7 @@ from dataclasses import replace
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
-from redkeep.model.formats import Document
+from redkeep.model.state.formats import Document
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.state.localstate import CA_FILES, LocalState

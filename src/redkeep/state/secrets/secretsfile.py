@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from redkeep.messages import tr
-from redkeep.model.formats import Document, Format
+from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 

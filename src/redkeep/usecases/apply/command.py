@@ -14,17 +14,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from redkeep.hosts.sessions import Sessions
+from redkeep.hosts.ssh.sessions import Sessions
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import hosts_behind
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.health import Health
 from redkeep.model.plan import Plan
+from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
-from redkeep.planning.placing.unsafesettings import (
+from redkeep.planning.edits.unsafesettings import (
     check_passwordless,
 )
 from redkeep.planning.planner import plan as whole_plan
@@ -37,10 +37,10 @@ from redkeep.run.readahead import read_backups_ahead
 from redkeep.run.removedhosts import RemovedHosts, contact_removed
 from redkeep.run.session import Session
 from redkeep.run.steps import Context
-from redkeep.run.steps.reboot import finish_interrupted_reboots
-from redkeep.run.steps.replication import wait_for_take_back
+from redkeep.run.steps.replication.roles import wait_for_take_back
+from redkeep.run.steps.restarts.reboot import finish_interrupted_reboots
 from redkeep.run.verify import Check, Verified
-from redkeep.run.windowstatus import forget_doubts
+from redkeep.run.window import forget_doubts
 from redkeep.state import members
 from redkeep.tasks import in_background
 from redkeep.usecases.apply.crowdedhosts import offer_lower_limit

@@ -1,4 +1,4 @@
-"""Offers a lower ``maxmemory: auto`` when other programs have outgrown their reserve (``planning/memoryreserve.py``)."""
+"""Offers a lower ``maxmemory: auto`` when other programs have outgrown their reserve (``planning/memory/reserve.py``)."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from dataclasses import replace
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.events import Approval, Approve
-from redkeep.model.sizes import format_size
+from redkeep.model.typed.sizes import format_size
 from redkeep.planning.derive import State
-from redkeep.planning.memorylimit import lower_limit
+from redkeep.planning.memory.maxmemory import lower_limit
 from redkeep.run.observing import derived
 from redkeep.run.session import Session
 

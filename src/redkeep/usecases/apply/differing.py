@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from redkeep.planning.derive import State
-from redkeep.planning.differing import differing_replicas
+from redkeep.planning.replication.differingkeys import differing_replicas
 from redkeep.run.session import Session
 
 #: Seconds between the two looks. A flush reaches the replicas much sooner.

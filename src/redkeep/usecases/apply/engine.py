@@ -1,6 +1,6 @@
 """The engine in ``plan`` and ``apply``: keeps or chooses its source, and reports what speaks against it.
 
-``install/choice.py`` compares the sources. ``planning/enginerecord.py`` is what the hosts store.
+``install/choice.py`` compares the sources. ``planning/engine/record.py`` is what the hosts store.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from redkeep.install.installation import SYSTEM_FOLDER, is_requested, other_sour
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.engine import EngineRequest
+from redkeep.model.engine.versions import EngineRequest
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import Finding, by_key, listed
-from redkeep.model.packageversions import series_of
 from redkeep.model.plan import Plan
+from redkeep.model.updates.packageversions import series_of
 from redkeep.planning.derive import State
-from redkeep.planning.engineoption import Option
-from redkeep.planning.enginerecord import EngineRecord, completed
-from redkeep.planning.ownprogram import needs_copy
-from redkeep.planning.packageflaws import installed_package_risk
-from redkeep.planning.placing.unsafesettings import one_way_failover_risk, vulnerability_risk
+from redkeep.planning.edits.unsafesettings import one_way_failover_risk, vulnerability_risk
+from redkeep.planning.engine.option import Option
+from redkeep.planning.engine.record import EngineRecord, completed
+from redkeep.planning.takeover.ownprogram import needs_copy
+from redkeep.planning.updates.packageflaws import installed_package_risk
 from redkeep.run.observing import current_state, derived
 from redkeep.run.session import Session
 from redkeep.usecases.apply.moduleengine import engine_for_modules

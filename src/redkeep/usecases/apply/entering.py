@@ -8,8 +8,8 @@ from redkeep.errors import RefusedError
 from redkeep.messages import tr
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.planning.derive import State
+from redkeep.planning.failover.switchover import replica_to_promote
 from redkeep.planning.health.replaced import replacement
-from redkeep.planning.switchover import replica_to_promote
 from redkeep.run.door import begin_change
 from redkeep.run.health.assess import only_repairs
 from redkeep.run.leftout import leave_out_missing

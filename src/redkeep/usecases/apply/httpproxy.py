@@ -16,7 +16,7 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.httpproxy import FORM, proxy_url
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit, Note
-from redkeep.model.files import RemoteFile
+from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 from redkeep.usecases.apply.services import Outcome, Secret, Service, how_to_give, not_set

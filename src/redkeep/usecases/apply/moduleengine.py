@@ -9,10 +9,10 @@ from redkeep.errors import EngineError
 from redkeep.install import choice, installers
 from redkeep.install.choice import Situation
 from redkeep.messages import tr
-from redkeep.model.engine import EngineRequest, Flavor
-from redkeep.model.modules import MAKERS_FILES, ModuleTrial
+from redkeep.model.engine.versions import EngineRequest, Flavor
+from redkeep.model.modules.installed import MAKERS_FILES, ModuleTrial
 from redkeep.planning.derive import State
-from redkeep.planning.engineoption import Option
+from redkeep.planning.engine.option import Option
 from redkeep.run.session import Session
 
 

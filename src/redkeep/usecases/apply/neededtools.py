@@ -16,7 +16,7 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
-from redkeep.planning.placing.unsafesettings import check_firewall, lacks_filter
+from redkeep.planning.edits.unsafesettings import check_firewall, lacks_filter
 from redkeep.run.session import Session
 
 _FIREWALL = "Redkeep's firewall"

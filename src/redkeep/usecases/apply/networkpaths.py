@@ -11,10 +11,10 @@ from redkeep.model.plan import Plan
 from redkeep.observe.origins import origin
 from redkeep.observe.reachability import probe
 from redkeep.planning.derive import State
-from redkeep.planning.hostfirewall import FirewallChanges, firewall_changes
-from redkeep.planning.placing.allowfrom import covers
-from redkeep.planning.placing.probes import HERE, Probe, blocked_paths, wanted_probes
-from redkeep.planning.readdress import readdressed_hosts
+from redkeep.planning.firewall.allowfrom import covers
+from redkeep.planning.firewall.hostfirewall import FirewallChanges, firewall_changes
+from redkeep.planning.network.probes import HERE, Probe, blocked_paths, wanted_probes
+from redkeep.planning.network.readdress import readdressed_hosts
 from redkeep.run.session import Session
 
 

@@ -7,7 +7,7 @@ from redkeep.messages import tr
 from redkeep.model.events import Approve
 from redkeep.model.topology import Address
 from redkeep.planning.derive import State
-from redkeep.planning.readdress import is_crossed, is_down, readdressed_hosts, saved_address
+from redkeep.planning.network.readdress import is_crossed, is_down, readdressed_hosts, saved_address
 from redkeep.run.session import Session
 from redkeep.usecases.apply.risks import confirm_risk
 

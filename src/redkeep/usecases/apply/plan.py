@@ -13,50 +13,56 @@ from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.edit import KeyChange
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
+from redkeep.model.failover.survival import Survival
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
-from redkeep.model.survival import Survival
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.accountrights import account_lines
-from redkeep.planning.applicationchanges import (
+from redkeep.planning.accounts.applicationchanges import (
     locked_out_clients,
 )
-from redkeep.planning.capacity import check_keys_fit, memory_overflows
-from redkeep.planning.datadisk import check_data_disks
+from redkeep.planning.accounts.rights import account_lines
+from redkeep.planning.backup.verificationtraffic import verification_downloads, verification_note
+from redkeep.planning.datafiles.datadisk import check_data_disks
 from redkeep.planning.derive import State
-from redkeep.planning.dnsnames import lost_names
-from redkeep.planning.endpoint import check_proxies, proxy_details
-from redkeep.planning.engineoption import Option
+from redkeep.planning.edits.unsafesettings import check_passwordless
+from redkeep.planning.endpoint.proxies import check_proxies, proxy_details
+from redkeep.planning.engine.option import Option
+from redkeep.planning.engine.upgrade import suggested_restarts
+from redkeep.planning.failover.successor import successor_steps
+from redkeep.planning.failover.survival import failure_outcomes, placement_risk
+from redkeep.planning.failover.switchover import primary_hints
+from redkeep.planning.firewall.cloudcommands import cloud_commands
+from redkeep.planning.firewall.rules import InboundRule, open_ports_warning, security_group_rules
 from redkeep.planning.growth.allowed import check_identity
 from redkeep.planning.health.hosts import backup_setup_problem
 from redkeep.planning.identity import stored_membership
-from redkeep.planning.memorylimit import left_to_others, memory_limit, reserve_note, running_limit
-from redkeep.planning.migration.facts import OldView
-from redkeep.planning.migration.texts import status_of
-from redkeep.planning.oldservers.sockets import open_socket_notes
-from redkeep.planning.placing.cloudcommands import cloud_commands
-from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, security_group_rules
-from redkeep.planning.placing.networks import with_network_zones
-from redkeep.planning.placing.survival import failure_outcomes, placement_risk
-from redkeep.planning.placing.unsafesettings import check_passwordless
+from redkeep.planning.memory.capacity import check_keys_fit, memory_overflows
+from redkeep.planning.memory.maxmemory import left_to_others, memory_limit, reserve_note, running_limit
+from redkeep.planning.migrate.facts import OldView
+from redkeep.planning.migrate.texts import status_of
+from redkeep.planning.network.dnsnames import lost_names
+from redkeep.planning.network.networks import with_network_zones
+from redkeep.planning.network.traffic import monthly_bytes
+from redkeep.planning.placement.removal import check_leaving_nodes
 from redkeep.planning.planner import plan as whole_plan
-from redkeep.planning.removal import check_leaving_nodes
+from redkeep.planning.replication.synccost import plan_bytes
 from redkeep.planning.request import Request
-from redkeep.planning.scaling import TransferSize, scaling_moves, scaling_steps, sync_size, total_move_size
-from redkeep.planning.successor import successor_steps
-from redkeep.planning.switchover import primary_hints
-from redkeep.planning.synccost import plan_bytes
-from redkeep.planning.takeover import check_takeover
-from redkeep.planning.traffic import monthly_bytes
-from redkeep.planning.upgrade import suggested_restarts
-from redkeep.planning.verificationtraffic import verification_downloads, verification_note
+from redkeep.planning.slots.scaling import (
+    TransferSize,
+    scaling_moves,
+    scaling_steps,
+    sync_size,
+    total_move_size,
+)
+from redkeep.planning.takeover.plan import check_takeover
+from redkeep.planning.takeover.sockets import open_socket_notes
 from redkeep.planning.window.summary import WindowStatus
 from redkeep.run.edits.checks import application_clients, lines_of, require_harmless
 from redkeep.run.health.networkcut import cut_of
 from redkeep.run.leftout import leave_out_missing
-from redkeep.run.migration.observing import facts_in
-from redkeep.run.migration.storing import stored_migration
+from redkeep.run.migrate.observing import facts_in
+from redkeep.run.migrate.storing import stored_migration
 from redkeep.run.observing import current_state
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.opening import open_deployment
@@ -64,8 +70,8 @@ from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.readahead import Read
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
-from redkeep.run.slotmoves.moduledata import require_movable
-from redkeep.run.windowstatus import window_status
+from redkeep.run.slots.moduledata import require_movable
+from redkeep.run.window import window_status
 from redkeep.state.lock import require_no_turn
 from redkeep.state.secrets.passwords import (
     password_from_environment,

@@ -9,47 +9,47 @@ from typing import TYPE_CHECKING
 
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import hosts_behind
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan
+from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Role
-from redkeep.planning.alertstatus import pause_notes
-from redkeep.planning.applicationchanges import (
+from redkeep.planning.accounts.applicationchanges import (
     application_changes,
     change_of_primary,
     lost_seeds_note,
     new_seeds_note,
     one_address_note,
 )
-from redkeep.planning.capacity import eviction_risk, memory_overflows
+from redkeep.planning.accounts.foreignusers import stored_user_notes
 from redkeep.planning.containers import container_notes
 from redkeep.planning.derive import State
 from redkeep.planning.edits.limits import limit_notes
 from redkeep.planning.edits.replay import replay_note
 from redkeep.planning.edits.settings import foreign_setting_notes
-from redkeep.planning.endpoint import proxy_notes
-from redkeep.planning.foreignusers import stored_user_notes
+from redkeep.planning.edits.unsafesettings import unfiltered_bus_notes
+from redkeep.planning.endpoint.proxies import proxy_notes
+from redkeep.planning.engine.upgrade import one_way_note
+from redkeep.planning.failover.survival import shared_host_note
+from redkeep.planning.firewall.allowfrom import unusable_entries
+from redkeep.planning.firewall.hostfirewall import firewall_notes
 from redkeep.planning.growth.tls import tls_notes
 from redkeep.planning.growth.tocluster import is_converting, one_shard_note
+from redkeep.planning.health.alertstatus import pause_notes
 from redkeep.planning.health.backups import unscheduled
 from redkeep.planning.hostfiles.acl import publishing_note
-from redkeep.planning.hostfirewall import firewall_notes
 from redkeep.planning.identity import identities, is_copy
-from redkeep.planning.memorylimit import limit_note, neighbour_note, reserve_note
-from redkeep.planning.modulemoves import staying_data
+from redkeep.planning.memory.capacity import eviction_risk, memory_overflows
+from redkeep.planning.memory.maxmemory import limit_note, neighbour_note, reserve_note
 from redkeep.planning.modules.running import module_notes
-from redkeep.planning.placing.allowfrom import unusable_entries
-from redkeep.planning.placing.networks import with_network_zones
-from redkeep.planning.placing.placement import unused_hosts
-from redkeep.planning.placing.survival import shared_host_note
-from redkeep.planning.placing.unsafesettings import unfiltered_bus_notes
-from redkeep.planning.placing.witness import store_note, witness_notes
-from redkeep.planning.removal import unreachable_host_notes
-from redkeep.planning.scaling import scaling_moves
-from redkeep.planning.takeover import user_notes
-from redkeep.planning.tunnels import tunnel_notes
-from redkeep.planning.upgrade import one_way_note
+from redkeep.planning.modules.slotmoves import staying_data
+from redkeep.planning.network.networks import with_network_zones
+from redkeep.planning.network.tunnels import tunnel_notes
+from redkeep.planning.placement.assignment import unused_hosts
+from redkeep.planning.placement.removal import unreachable_host_notes
+from redkeep.planning.placement.witness import store_note, witness_notes
+from redkeep.planning.slots.scaling import scaling_moves
+from redkeep.planning.takeover.plan import user_notes
 from redkeep.planning.window.ownupdater import reboots_together
 from redkeep.run.session import Session
 from redkeep.state.secrets.rotation import rotation_lines

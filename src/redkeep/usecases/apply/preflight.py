@@ -8,16 +8,16 @@ from dataclasses import replace
 from functools import partial
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.hosts.facts import listeners
+from redkeep.hosts.facts.host import listeners
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
-from redkeep.planning.datadisk import data_disk_findings
+from redkeep.planning.datafiles.datadisk import data_disk_findings
 from redkeep.planning.derive import State
-from redkeep.planning.hostfirewall import ban_findings
-from redkeep.planning.placing.preflight import memory_findings, preflight
+from redkeep.planning.firewall.hostfirewall import ban_findings
+from redkeep.planning.placement.preflight import memory_findings, preflight
 from redkeep.planning.provision import is_started
 from redkeep.run.session import Session
 from redkeep.usecases.apply.engine import engine_findings, with_chosen_engine

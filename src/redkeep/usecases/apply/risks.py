@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.model.deploymentfile.risks import RiskName
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import ApprovalKind, Approve, risk_question
+from redkeep.model.failover.timing import MIN_SENTINEL_MS
 from redkeep.model.finding import Finding, Severity
 from redkeep.model.plan import Plan
-from redkeep.model.risks import RiskName
-from redkeep.model.timing import MIN_SENTINEL_MS
-from redkeep.planning.capacity import eviction_risk, memory_overflows
 from redkeep.planning.derive import State
-from redkeep.planning.placing.survival import placement_risk
+from redkeep.planning.failover.survival import placement_risk
+from redkeep.planning.memory.capacity import eviction_risk, memory_overflows
 from redkeep.run.olderfile import older_file_risk
 from redkeep.run.session import Session
 from redkeep.usecases.apply.engine import flaw_risk, mixed_versions_risk

@@ -11,19 +11,19 @@ from redkeep.errors import RedkeepError
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note
+from redkeep.model.network.transfer import RateMeter
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Unreachable
-from redkeep.model.transfer import RateMeter
-from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.derive import State
+from redkeep.planning.engine.upgrade import check_upgrade
+from redkeep.planning.failover.switchover import PrimaryChange, is_primary
 from redkeep.planning.health.limits import limit_conditions
 from redkeep.planning.health.replicas import full_syncs
+from redkeep.planning.memory.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.modules.refusals import module_refusals
-from redkeep.planning.nextstart import repair_lacks_room, room_request
 from redkeep.planning.planner import plan as whole_plan
-from redkeep.planning.switchover import PrimaryChange, is_primary
-from redkeep.planning.takeover import final_switchover
-from redkeep.planning.upgrade import check_upgrade
+from redkeep.planning.restarts.nextstart import repair_lacks_room, room_request
+from redkeep.planning.takeover.plan import final_switchover
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.edits.checks import require_harmless, require_right_modules
 from redkeep.run.edits.harm import Harm
@@ -32,12 +32,12 @@ from redkeep.run.health.loadfailures import load_failures, require_loadable
 from redkeep.run.observing import current_state
 from redkeep.run.preconditions import require_all_hosts, require_majority
 from redkeep.run.session import Session
-from redkeep.run.slotmoves.movestate import MoveState
+from redkeep.run.slots.movestate import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.oldsessions import close_old_sessions
-from redkeep.run.steps.reboot import finish_interrupted_reboots
-from redkeep.run.steps.replication import wait_for_take_back
-from redkeep.run.steps.stopping import refuse_foreseen
+from redkeep.run.steps.replication.roles import wait_for_take_back
+from redkeep.run.steps.restarts.reboot import finish_interrupted_reboots
+from redkeep.run.steps.restarts.stopping import refuse_foreseen
 from redkeep.run.verify import Check, verify
 from redkeep.state.secrets.secretsfile import CA, END
 from redkeep.usecases.apply.engine import mixed_versions_risk

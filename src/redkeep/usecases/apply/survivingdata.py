@@ -11,12 +11,12 @@ from redkeep.messages import joined, tr
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
-from redkeep.planning.copies import best_replica, data_age, doubt
+from redkeep.planning.backup.refill import Refill, refills
+from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.readdress import is_set_up
-from redkeep.planning.refill import Refill, refills
-from redkeep.planning.switchover import is_primary
+from redkeep.planning.failover.switchover import is_primary
+from redkeep.planning.network.readdress import is_set_up
 from redkeep.run.context import Context
 from redkeep.run.session import Session
 from redkeep.run.steps.refill import admit

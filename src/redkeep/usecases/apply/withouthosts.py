@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from redkeep.messages import tr
-from redkeep.model.behind import ANY_KEY, Missed, hosts_behind
+from redkeep.model.state.missedchanges import ANY_KEY, Missed, hosts_behind
 from redkeep.planning.derive import State
 from redkeep.planning.health.behind import return_warning
 from redkeep.run.context import Context
-from redkeep.run.replicas import wait_for_node
+from redkeep.run.replication.replicas import wait_for_node
 from redkeep.run.session import Session
 
 

@@ -9,15 +9,15 @@ from redkeep.install import bundled, choice
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.editing import entry_line
-from redkeep.model.engine import EngineRequest
-from redkeep.model.engineverdict import Verdict
-from redkeep.model.packageversions import is_newer, newest_first, version_matches
-from redkeep.model.updates import Fix, Updates
+from redkeep.model.engine.verdict import Verdict
+from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.updates.fixes import Fix, Updates
+from redkeep.model.updates.packageversions import is_newer, newest_first, version_matches
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
-from redkeep.planning.enginerecord import EngineRecord
+from redkeep.planning.engine.record import EngineRecord
+from redkeep.planning.engine.upgrade import replaced_files
 from redkeep.planning.request import Request
-from redkeep.planning.upgrade import replaced_files
 from redkeep.run.edits.checks import lines_of
 from redkeep.run.session import Session
 from redkeep.usecases.apply.engine import situation_of

@@ -19,23 +19,23 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.finding import by_key, listed
 from redkeep.model.plan import Plan
-from redkeep.model.updates import Fix, Updates
+from redkeep.model.updates.fixes import Fix, Updates
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
+from redkeep.planning.engine.upgrade import awaits_engine
+from redkeep.planning.failover.switchover import is_primary
 from redkeep.planning.planner import plan as whole_plan
-from redkeep.planning.switchover import is_primary
-from redkeep.planning.upgrade import awaits_engine
 from redkeep.run.context import Context
 from redkeep.run.converge import StepResult
 from redkeep.run.door import begin_change
 from redkeep.run.edits.harm import Harm
-from redkeep.run.fixes import Software, known_updates, learn, state_and_software
 from redkeep.run.health.assess import assess
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
 from redkeep.run.steps.packages import is_unproven, undo_package
-from redkeep.run.steps.stopping import refuse_foreseen
+from redkeep.run.steps.restarts.stopping import refuse_foreseen
+from redkeep.run.updates import Software, known_updates, learn, state_and_software
 from redkeep.run.verify import Check, Verified
 from redkeep.usecases.apply.engine import settle_engine
 from redkeep.usecases.apply.plan import PlanReport, plan_report, with_script_notes

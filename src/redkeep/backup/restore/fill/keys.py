@@ -21,7 +21,7 @@ from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, TemporaryServer, free_memory
 from redkeep.messages import tr
 from redkeep.model.events import Emit
-from redkeep.model.typedkeys import pattern_bytes, prefix_bytes
+from redkeep.model.keys.typedpatterns import pattern_bytes, prefix_bytes
 from redkeep.run.progress import ProgressMeter
 
 

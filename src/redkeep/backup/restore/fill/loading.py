@@ -20,10 +20,10 @@ from redkeep.keys.memoryguard import available_memory
 from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
-from redkeep.planning.budget import load_needs
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.placing.placement import port_of
-from redkeep.run.sentinelreadings import Entries, wait_for_readings
+from redkeep.planning.memory.budget import load_needs
+from redkeep.planning.placement.assignment import port_of
+from redkeep.run.replication.sentinelreadings import Entries, wait_for_readings
 from redkeep.run.waiting import Pending, wait_for, wait_or_fail
 from redkeep.tasks import raise_first_error
 from redkeep.wire import replies

@@ -10,9 +10,9 @@ from redkeep.backup.restore.fill.matching import owners_of
 from redkeep.backup.restore.fill.sources import memory_of
 from redkeep.backup.restore.request import RestorePlan
 from redkeep.keys.primaries import Primaries
-from redkeep.model.engine import Capability
+from redkeep.model.engine.versions import Capability
+from redkeep.planning.backup.restore import REQUEST_KEY
 from redkeep.planning.derive import State
-from redkeep.planning.restore import REQUEST_KEY
 from redkeep.run.health.assess import pending_steps
 from redkeep.run.session import Session
 

@@ -23,7 +23,7 @@ from redkeep.keys.memoryguard import available_memory
 from redkeep.keys.moduledata import traces_in_files
 from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
-from redkeep.planning.budget import load_needs
+from redkeep.planning.memory.budget import load_needs
 
 
 def memory_of(snapshot: ShardSnapshot, used: int) -> int:

@@ -28,11 +28,11 @@ from redkeep.backup.restore.steps import run_steps
 from redkeep.backup.safetycopy import empty_server, save_to_file
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import binary_at
-from redkeep.model.behind import Missed
 from redkeep.model.events import Approval, Approve, Emit
 from redkeep.model.slots import pattern_slot
+from redkeep.model.state.missedchanges import Missed
+from redkeep.planning.backup.restore import REQUEST_KEY
 from redkeep.planning.derive import State
-from redkeep.planning.restore import REQUEST_KEY
 from redkeep.run.observing import current_state
 from redkeep.run.session import Session
 

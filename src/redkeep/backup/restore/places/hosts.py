@@ -26,14 +26,14 @@ from redkeep.install import bundled, runtime
 from redkeep.keys.direct import describe_servers
 from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
-from redkeep.model.engine import Engine, Flavor, Version
+from redkeep.model.engine.versions import Engine, Flavor, Version
 from redkeep.model.events import Emit, Note
-from redkeep.model.privateranges import is_loopback, is_public
+from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.slots import pattern_slot
 from redkeep.model.values import Value
-from redkeep.planning.budget import copies_on_disk
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.acl import GUEST
+from redkeep.planning.memory.budget import copies_on_disk
 from redkeep.run.jobs.job import Job, JobView
 from redkeep.run.jobs.records import RESTORE_JOB, HostUnfit, JobDied
 from redkeep.run.session import Session

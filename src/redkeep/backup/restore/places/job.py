@@ -45,16 +45,16 @@ from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import binary_at
 from redkeep.messages import tr
 from redkeep.model.advice import Run
-from redkeep.model.behind import BEHIND, Missed, hosts_behind
 from redkeep.model.events import Approval, Note
-from redkeep.model.files import RemoteFile
-from redkeep.model.modules import load_lines
-from redkeep.model.sizes import human
-from redkeep.planning.budget import load_needs
+from redkeep.model.hostfiles import RemoteFile
+from redkeep.model.modules.installed import load_lines
+from redkeep.model.state.missedchanges import BEHIND, Missed, hosts_behind
+from redkeep.model.typed.sizes import human
+from redkeep.planning.backup.restore import REQUEST_KEY
 from redkeep.planning.hostfiles.acl import GUEST
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.placing.placement import port_of
-from redkeep.planning.restore import REQUEST_KEY
+from redkeep.planning.memory.budget import load_needs
+from redkeep.planning.placement.assignment import port_of
 from redkeep.run.jobs.records import HostUnfit, JobStopped, error_from_json
 from redkeep.run.jobs.team import Board, Leader, Member
 from redkeep.run.jobs.worker import JobContext

@@ -16,7 +16,7 @@ from redkeep.messages import joined, tr, tr_in
 from redkeep.messages.columns import left, width
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 #: Maximum number of lines per list. ``--json`` has all entries.
 _MAX_LINES = 40

@@ -17,12 +17,12 @@ from redkeep.errors import UsageError
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
 from redkeep.model.advice import SUBJECT
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.keys.primaries import Primaries
     from redkeep.model.events import Approve
-    from redkeep.model.targets import Access
+    from redkeep.model.typed.targets import Access
 
 #: Maximum number of lines per list.
 _MAX_LINES = 20
@@ -173,7 +173,7 @@ def redis(
 
 def _typed_options(into: str) -> tuple[str, ...]:
     """Returns the options of this command. A password is never printed, so the suggested command asks for it."""
-    from redkeep.model.targets import names_container
+    from redkeep.model.typed.targets import names_container
 
     options = {
         name: words for name, words in SUBJECT.get().options.items() if name not in ("--json", "--yes")

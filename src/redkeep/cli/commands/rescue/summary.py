@@ -12,7 +12,7 @@ from redkeep.cli.output import clean
 from redkeep.messages import joined, tr, trn
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.sizes import human
+from redkeep.model.typed.sizes import human
 from redkeep.rescue.notextracted import ALL_DISKS_HINT, missing_data
 from redkeep.rescue.redis.datasets import DataSet, in_order_of_choice
 

@@ -26,17 +26,17 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.messages import tr
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.checkup import Node
+from redkeep.model.doctor.checkup import Node
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.placing.placement import place
+from redkeep.planning.placement.assignment import place
 from redkeep.run.targethosts import refuse_all, target_hosts
 
 if TYPE_CHECKING:
-    from redkeep.model.checkup import Checkup
     from redkeep.model.deploymentfile.spec import Spec
+    from redkeep.model.doctor.checkup import Checkup
     from redkeep.model.events import Approve
-    from redkeep.model.targets import Access, Target
+    from redkeep.model.typed.targets import Access, Target
 
 _FIGURES_BY_PAGE: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
     "slots": slots,

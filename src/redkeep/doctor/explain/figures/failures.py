@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from redkeep.doctor.explain.figures.shape import DeploymentShape, Figure, ServerSummary, figure
-from redkeep.model.checkup import number
+from redkeep.model.doctor.checkup import number
 from redkeep.model.finding import listed
-from redkeep.planning.placing.placement import majority
+from redkeep.planning.placement.assignment import majority
 
 #: A replica's delay before it asks for votes: the fixed part, the maximum random part, and the part per rank.
 _WAIT_MS, _RANDOM_MS, _RANK_MS = 500, 500, 1000

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from redkeep.doctor.explain.figures.shape import DeploymentShape, Figure, ServerSummary, figure, percent
 from redkeep.model.slots import SLOTS, even_shares, key_slot
 from redkeep.model.values import Value
-from redkeep.planning.reshard import Shard, rebalance
+from redkeep.planning.slots.reshard import Shard, rebalance
 
 #: Number of sample keys to hash.
 _SAMPLE_KEYS = 20_000

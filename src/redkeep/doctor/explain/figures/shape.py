@@ -7,17 +7,17 @@ from dataclasses import field
 from itertools import groupby
 from typing import TYPE_CHECKING, Literal
 
-from redkeep.model.checkup import Node, number
-from redkeep.model.engine import Capability
+from redkeep.model.doctor.checkup import Node, number
+from redkeep.model.engine.versions import Capability
+from redkeep.model.failover.timing import DETECTION_MS
 from redkeep.model.slots import SlotRange, even_shares
-from redkeep.model.timing import DETECTION_MS
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.topology import Role
-    from redkeep.planning.placing.placement import Placement
+    from redkeep.planning.placement.assignment import Placement
 
 
 class Figure(Value):

@@ -1,0 +1,1 @@
+"""Reads the owner's Docker and Podman containers on a host."""

@@ -1,0 +1,1 @@
+"""Reads the logs on a host, with the scripts of ``hostscripts/logs/``."""

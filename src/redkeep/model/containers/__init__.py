@@ -1,0 +1,1 @@
+"""The owner's Docker and Podman containers, and their networks."""

@@ -1,0 +1,1 @@
+"""Names of keys: their patterns, and sums by pattern."""

@@ -1,0 +1,1 @@
+"""Events from the logs of servers, systemd and the kernel, and their order."""

@@ -1,0 +1,1 @@
+"""What fills the memory of a server, and who else holds the memory of its host."""

@@ -1,0 +1,1 @@
+"""What ``redkeep migrate`` stores and says about the old servers."""

@@ -1,0 +1,1 @@
+"""Server modules, such as search and JSON."""

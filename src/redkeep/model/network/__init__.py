@@ -1,0 +1,1 @@
+"""Addresses, tunnels, ports for TLS, and bytes on their way between hosts."""

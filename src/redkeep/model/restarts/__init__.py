@@ -1,0 +1,1 @@
+"""What a host shows about the next start of its nodes, and about all else that a reboot stops."""

@@ -1,0 +1,1 @@
+"""The formats of what Redkeep stores. ``state/`` reads and writes the records."""

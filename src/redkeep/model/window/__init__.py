@@ -1,0 +1,1 @@
+"""The update window: its hours, its pauses, its last round, and the updater that a host has by itself."""

@@ -1,0 +1,1 @@
+"""Users and their rights, and what a plan means for applications. ``hostfiles/acl.py`` renders the users."""

@@ -1,0 +1,1 @@
+"""The decisions of restores, and what backups cost. ``backup/`` does the work."""

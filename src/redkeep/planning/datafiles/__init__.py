@@ -1,0 +1,1 @@
+"""Where the servers' data files belong."""

@@ -1,0 +1,1 @@
+"""The proxies of ``endpoint:``, which give applications one address."""

@@ -1,0 +1,1 @@
+"""Which server software a deployment gets, and changes of its version."""

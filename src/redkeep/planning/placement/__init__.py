@@ -1,0 +1,1 @@
+"""Places nodes on hosts, checks these hosts, and removes the nodes that leave."""

@@ -1,1 +1,0 @@
-"""Places nodes on hosts, chooses their addresses, and computes which failures the result survives."""

@@ -1,0 +1,1 @@
+"""Moves of hash slots between shards. ``run/slots/`` carries them out."""

@@ -1,0 +1,1 @@
+"""Which fixes are available, and which series and flaws the installed packages have."""

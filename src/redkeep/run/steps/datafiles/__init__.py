@@ -1,0 +1,1 @@
+"""Steps that save, move or bring back a server's data files."""

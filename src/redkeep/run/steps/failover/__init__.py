@@ -1,0 +1,1 @@
+"""Steps that change a shard's primary: switchovers and promotions."""

@@ -1,0 +1,1 @@
+"""Steps that give a running deployment TLS or Cluster mode."""

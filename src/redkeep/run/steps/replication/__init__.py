@@ -1,0 +1,1 @@
+"""Steps that set the roles of servers, and what Sentinels watch."""

@@ -1,0 +1,1 @@
+"""Steps that restart nodes and reboot hosts."""

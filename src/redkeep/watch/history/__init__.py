@@ -1,0 +1,1 @@
+"""What the watch has recorded, and ``redkeep history``."""

@@ -1,0 +1,1 @@
+"""The read-only status page. ``web/`` has its script and styles."""

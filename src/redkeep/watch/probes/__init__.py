@@ -1,0 +1,1 @@
+"""The test writes of the watch, and their connections."""
