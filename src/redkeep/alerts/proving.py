@@ -15,7 +15,7 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.run.session import Session
 from redkeep.sending.alertsettings import Alerts
 from redkeep.sending.notify import without_secrets

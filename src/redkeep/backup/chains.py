@@ -33,9 +33,9 @@ from redkeep.errors import UsageError
 from redkeep.keys.datafiles.gaps import Span, spans
 from redkeep.keys.datafiles.replay import for_replay, words_of
 from redkeep.messages import tr
+from redkeep.messages.lists import either
 from redkeep.model.advice import SUBJECT, Run, again
 from redkeep.model.backup.flushes import Flush, own_flushes, parse_flushes
-from redkeep.model.finding import either
 from redkeep.model.slots import SLOTS
 from redkeep.model.typed.sizes import iso_time
 

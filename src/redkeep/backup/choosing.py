@@ -19,9 +19,10 @@ from redkeep.backup.owners import Catalog, Owner, Period
 from redkeep.backup.reading import read_catalog, warn_of_unreadable
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError, UsageError
 from redkeep.messages import tr
+from redkeep.messages.lists import either, listed
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import by_key, either, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import iso_time
 from redkeep.planning.derive import State
 from redkeep.run.session import Session

@@ -36,7 +36,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 from redkeep.planning.derive import State

@@ -22,8 +22,8 @@ from typing import Any
 from redkeep.backup.backups import CLOCK_TOLERANCE_S, Backup, Chain, host_of, short
 from redkeep.errors import DamagedRecord, RefusedError, UsageError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.state.formats import Document, Format
 from redkeep.model.values import Value
 

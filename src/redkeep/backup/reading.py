@@ -21,11 +21,11 @@ from redkeep.errors import NewerRecord, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.backup.running import RunningBackup
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import listed
 from redkeep.model.network.transfer import RateMeter
 from redkeep.model.values import Value
 from redkeep.run.waiting import Pending, wait_for

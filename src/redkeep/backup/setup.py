@@ -30,9 +30,10 @@ from redkeep.backup.timerproof import NO_CONNECTION, advice_for, failure_warning
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.install import rclone, runtime
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.planning.derive import State
 from redkeep.run.health.backuptimes import record_problem
 from redkeep.run.session import Session

@@ -11,10 +11,11 @@ from redkeep.backup.modules import modules_json, newest_of
 from redkeep.backup.owners import Catalog, Stored
 from redkeep.cli.output import clean, table, wrapped
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.backup.flushes import way_back
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.typed.sizes import human, iso_time
 

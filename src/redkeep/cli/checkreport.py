@@ -23,10 +23,12 @@ from redkeep.doctor.rules.notchecked import NOT_CHECKED
 from redkeep.messages import joined, tr, tr_in, trn
 from redkeep.messages.columns import left, width
 from redkeep.messages.language import CHINESE, language
+from redkeep.messages.lists import listed
 from redkeep.messages.translation import translated
 from redkeep.model.advice import SUBJECT, Run, for_each
 from redkeep.model.engine.verdict import table_age
-from redkeep.model.finding import Finding, by_key, listed
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 
 if TYPE_CHECKING:
     from redkeep.doctor.repairs import HostRepair, Repair

@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import table
 from redkeep.messages import joined, tr, tr_in, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.bridges import proxy_host
 from redkeep.model.failover.survival import Survival, named_losses
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import duration, human
 
 if TYPE_CHECKING:

@@ -12,9 +12,9 @@ import typer
 from redkeep.cli.output import err, wrapped, wrapped_lines
 from redkeep.errors import UsageError
 from redkeep.messages import joined, tr, tr_in
+from redkeep.messages.lists import either
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.finding import either
 from redkeep.usecases.init import (
     Answers,
     clients_at,

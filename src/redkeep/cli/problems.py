@@ -7,8 +7,9 @@ from collections.abc import Iterator, Sequence
 from redkeep.cli.output import wrapped
 from redkeep.messages import joined, tr
 from redkeep.messages.columns import as_sentence
+from redkeep.messages.lists import listed
 from redkeep.messages.translation import translated
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.health import Advice, Condition, harm
 
 #: The effects of a host that is off are many, and change nothing about what to do.

@@ -16,9 +16,9 @@ from redkeep.cli.output import bullets, clean, err, show_error, wrapped, wrapped
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.lists import listed
 from redkeep.messages.translation import translated
 from redkeep.model.events import Approval, Event, Note, Progress, StageStarted, StepDone, StepStarted, Waiting
-from redkeep.model.finding import listed
 from redkeep.model.plan import STAGES, Step
 from redkeep.model.typed.text import is_yes
 

@@ -13,9 +13,9 @@ from urllib.parse import quote
 
 from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.messages.translation import translated
 from redkeep.model.containers.container import Container
-from redkeep.model.finding import listed
 
 HOST_GATEWAY, _USUAL_PORT = "host-gateway", "6379"
 _HOST_VARIABLE = re.compile(r"(\w*?)(HOST|HOSTNAME|SERVER|ADDR|ADDRESS)", re.IGNORECASE)

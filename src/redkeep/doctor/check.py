@@ -15,13 +15,13 @@ from redkeep.errors import RedkeepError, RefusedError, UsageError, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, Run
 from redkeep.model.containers.container import ContainerAddress, ContainerName
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS, Checkup
 from redkeep.model.events import Approve
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.typed.targets import Access, Target, parse_target

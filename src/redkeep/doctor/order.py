@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from redkeep.model.finding import Finding, by_key
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 
 #: Rules whose errors already affect applications or lose data, the worst first. They are listed before all others.
 URGENT = (

@@ -18,10 +18,10 @@ from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, Wi
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approval, Approve, Emit, Note
-from redkeep.model.finding import listed
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value

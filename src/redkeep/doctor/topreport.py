@@ -8,9 +8,11 @@ from typing import Any
 from redkeep.doctor.rulehelpers.usagetexts import measured
 from redkeep.doctor.rules import load_findings
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import CrowdedSlot, KeyUse, Usage
-from redkeep.model.finding import Finding, by_key, listed
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 from redkeep.model.slots import key_slot
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 
 from redkeep.hosts.base import Host
 from redkeep.messages import joined, tr, trn
-from redkeep.model.finding import Finding, Severity, listed
+from redkeep.messages.lists import listed
+from redkeep.model.finding import Finding, Severity
 from redkeep.model.values import Value
 
 _COREUTILS = (

@@ -15,11 +15,11 @@ from redkeep.hosts.facts.processes import package_of
 from redkeep.install import installers, package, releases
 from redkeep.install.installation import Forecast, Installation
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.engine.endoflife import is_distro_package
 from redkeep.model.engine.process import Package
 from redkeep.model.engine.verdict import judge
 from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Installed
-from redkeep.model.finding import listed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 from redkeep.planning.edits.unsafesettings import one_way_failover_risk

@@ -14,8 +14,8 @@ from redkeep.errors import EngineError
 from redkeep.install import downloads
 from redkeep.install.urls import shown
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Version
-from redkeep.model.finding import listed
 from redkeep.model.updates.packageversions import version_matches
 from redkeep.model.values import Value
 

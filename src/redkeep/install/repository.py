@@ -16,11 +16,11 @@ from redkeep.install.apt import exit_if_interrupted
 from redkeep.install.installation import ABSENT, Forecast, Installation, find_usable
 from redkeep.install.packagequery import repository_error
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.engine import pgpkey
 from redkeep.model.engine.process import Package
 from redkeep.model.engine.repository import PUBLISHED_KEYS, Repository, key_file
 from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
-from redkeep.model.finding import listed
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import HostFacts
 from redkeep.model.updates.packageversions import newest_first, series_of, version_matches

@@ -23,7 +23,7 @@ from redkeep.keys.datafiles.rdb import (
 )
 from redkeep.keys.leftout import ModuleData
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 
 _PARTS = "appendonlydir/"
 _MAX_MANIFEST_BYTES = 1 << 20

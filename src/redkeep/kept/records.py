@@ -11,12 +11,12 @@ from redkeep.errors import HostUnreachable, RefusedError, UsageError
 from redkeep.hosts.shell import as_user
 from redkeep.kept.waiting import before_next_look
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.copies.kept import KeptCopy, undismissed
 from redkeep.model.copies.lossnotices import MAKE_ROOM
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, confirm, question
-from redkeep.model.finding import listed
 from redkeep.model.topology import Unreachable
 from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value

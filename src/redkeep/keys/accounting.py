@@ -13,11 +13,11 @@ from redkeep.errors import NodeUnreachable, WireError
 from redkeep.hosts.ssh.sessions import host_key_prompt
 from redkeep.keys.shards import Shard, Shards, shards_at, shards_of
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
-from redkeep.model.finding import listed
 from redkeep.model.keys.tally import Tally
 from redkeep.model.memory.contents import KeysReport, ProcessMemory
 from redkeep.model.typed.targets import Access, Target

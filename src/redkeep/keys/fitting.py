@@ -27,9 +27,9 @@ from redkeep.keys.values import (
 )
 from redkeep.keys.writing import BAD_PAYLOAD, NO_RESTORE, payload_for, temporary_key
 from redkeep.messages import tr
+from redkeep.messages.lists import either, listed
 from redkeep.model.engine.commands import command_categories
 from redkeep.model.engine.versions import Capability
-from redkeep.model.finding import either, listed
 from redkeep.model.modules.makersdata import modules_line, unmatched
 from redkeep.wire import replies
 from redkeep.wire.moduledata import loaded_modules

@@ -11,7 +11,7 @@ from redkeep.keys.datafiles.aof import AofReader, ParseState, commands
 from redkeep.keys.datafiles.content import Content
 from redkeep.keys.datafiles.rdb import VECTOR_SET, RdbRecord
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 
 #: Some modules save a record even if they are unused: the opcode, their ID, the place in the file, and only zeros.
 _EMPTY_RECORD = re.compile(rb"\xf7\x81.{8}\x02.(?:[\x01\x02\x05]\0|\x05\x01\0)*\0", re.DOTALL)

@@ -20,9 +20,9 @@ from redkeep.keys.primaries import (
     read_primary,
 )
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.model.typed.targets import Target

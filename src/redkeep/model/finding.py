@@ -6,9 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import field
 from typing import Any, Literal
 
-from redkeep.messages import joined, tr
-from redkeep.messages.text import Command as Command
-from redkeep.messages.text import Suggestion, advised, concatenated
+from redkeep.messages.text import Command, Suggestion, advised, concatenated
 from redkeep.model.values import Value
 
 Severity = Literal["error", "warning", "info"]
@@ -73,31 +71,3 @@ class Report(Value):
     def verdict(self) -> Literal["ok", "warning", "error"]:
         severities = {finding.severity for finding in self.findings}
         return "error" if "error" in severities else "warning" if "warning" in severities else "ok"
-
-
-def listed(names: Iterable[object], limit: int = 6, between: str = ", ") -> str:
-    """Returns ``a, b, c and 4 more``, without duplicates."""
-    unique = list(dict.fromkeys(map(str, names)))
-    shown = joined(between, unique[:limit])
-    if len(unique) <= limit:
-        return shown
-    return tr("{names} and {count} more", names=shown + between.strip(", "), count=len(unique) - limit)
-
-
-def either(names: Iterable[str]) -> str:
-    """Returns ``a or b or c``."""
-    first, *rest = [*names] or [""]
-    return tr("{first} or {second}", first=first, second=either(rest)) if rest else first
-
-
-def all_of(names: Iterable[str]) -> str:
-    """Returns ``a and b and c``."""
-    first, *rest = [*names] or [""]
-    return tr("{first} and {second}", first=first, second=all_of(rest)) if rest else first
-
-
-def by_key[Key, Item](pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
-    groups: dict[Key, list[Item]] = {}
-    for key, value in pairs:
-        groups.setdefault(key, []).append(value)
-    return groups

@@ -17,7 +17,7 @@ from redkeep.hosts.containers.logins import container_logins
 from redkeep.hosts.containers.running import find_container
 from redkeep.messages import tr
 from redkeep.model.containers.container import Container, ContainerAddress, ContainerName
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.model.values import Value

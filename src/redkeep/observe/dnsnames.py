@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from redkeep.hosts.base import Host
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import NameLookup
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.observe.vantages import resolve_on
 from redkeep.observe.visits import resolve_host

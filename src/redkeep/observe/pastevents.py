@@ -14,7 +14,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.logs.pastevents import HostEvents, LogSource, events_of_deployment, events_of_servers
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.logs.serverlog import LogEvent
 from redkeep.model.logs.timeline import CHECKED_PERIOD, started_at
 from redkeep.planning.hostfiles.layout import Layout

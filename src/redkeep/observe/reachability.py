@@ -15,7 +15,7 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Outcome
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.planning.network.probes import HERE, Probe
 
 #: Seconds until a port counts as blocked; long enough for one retransmission of a lost packet.

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.hosts import HostSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, HostView, SkippedHost
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.observe.hostfacts import facts_of, with_processes

@@ -20,11 +20,11 @@ from redkeep.hosts.containers.stopped import stopped_containers
 from redkeep.hosts.facts.listening import Listening, listening
 from redkeep.hosts.logs.serverlogs import stopped_units
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.container import Container, ContainerAddress, ContainerName, behind
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, Detour, Node, SkippedHost, Vantage, Visit
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address, SocketAddress
 from redkeep.model.typed.targets import Access, Target

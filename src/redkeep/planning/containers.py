@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.containers.bridges import INTERFACE_NAME, BlockedNetwork, Bridge, Containers, covers
-from redkeep.model.finding import Command, listed
 from redkeep.model.firewall import HostFirewall, Opening, contains
 from redkeep.model.topology import HostFacts, Observed
 from redkeep.planning.desired import Desired

@@ -19,9 +19,9 @@ from redkeep.hosts.facts.tcpconnections import connections
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ssh.sessions import HostPending, Sessions
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import TOO_MANY_CLIENTS
-from redkeep.model.finding import listed
 from redkeep.model.restarts.nextstart import NOT_SETTINGS, NextStart
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode

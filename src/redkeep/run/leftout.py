@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.planning.derive import State
 from redkeep.planning.failover.switchover import is_writable
 from redkeep.planning.identity import stored_membership

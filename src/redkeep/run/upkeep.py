@@ -8,7 +8,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts.upkeep import delete_note, note_gone, read_upkeep
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.restarts.upkeep import STEADY_S, Tenant, Upkeep
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout, ProxyLayout
 from redkeep.run.waiting import Pending, wait_for

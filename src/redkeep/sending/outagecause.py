@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.sending.outageerrors import kind_of
 
 #: What a probe adds to the error NOREPLICAS. Its user may not read min-replicas-to-write.

@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable
 from datetime import datetime
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
-from redkeep.model.finding import listed
 
 
 class Phrases:

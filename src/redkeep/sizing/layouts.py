@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Mode
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import BACKLOG_BYTES, backlog_bytes
 from redkeep.planning.memory.budget import FRAGMENTATION, auto_limit, host_needs, room_for_data

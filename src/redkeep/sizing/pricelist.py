@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from redkeep.errors import UsageError
 from redkeep.messages import tr
-from redkeep.model.finding import either
+from redkeep.messages.lists import either
 from redkeep.model.typed.text import AmbiguousNumber, parse_number, plain, yes_or_no
 from redkeep.sizing.importing import Row
 

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from redkeep.errors import RefusedError
 from redkeep.install.haproxy import require_package
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
 from redkeep.model.endpoint import FRONT, OLD_SERVER
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from redkeep.errors import WireError
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.network.tlsstage import (
     TLS_OFFSET,
     TWO_PORTS,

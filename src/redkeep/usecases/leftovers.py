@@ -8,8 +8,9 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.install.installation import SYSTEM_FOLDER
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.sections import BackupSpec
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout
 
 _PROGRAMS = posixpath.dirname(SYSTEM_FOLDER)

@@ -6,8 +6,8 @@ import asyncio
 
 from redkeep.errors import WireError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.usage import counter
-from redkeep.model.finding import listed
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 from redkeep.wire import replies

@@ -19,13 +19,13 @@ from typing import Any
 from redkeep.errors import RedkeepError
 from redkeep.hosts.facts.keptcopies import parse_kept, parse_missed_restores, query_kept
 from redkeep.messages import joined, tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.backup.flushes import Flush, way_back
 from redkeep.model.copies.kept import KeptCopy, possible_losses, with_missed_restores
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
 from redkeep.model.failover.pastfailovers import timeline
-from redkeep.model.finding import listed
 from redkeep.model.logs.serverlog import LogEvent
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value

@@ -12,10 +12,10 @@ from pathlib import Path
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.ssh.sessions import connect_in_outage, host_key_prompt, refuse_adopted
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, confirm, question
-from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.values import Value

@@ -10,13 +10,13 @@ from pathlib import Path
 
 from redkeep.hosts.ssh.sessions import Sessions
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.backup.running import RunningBackup
 from redkeep.model.copies.kept import KeptCopy, possible_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.events import Approve
-from redkeep.model.finding import listed
 from redkeep.model.health import Health, HealthState
 from redkeep.model.migrate.otherdeployment import Partner
 from redkeep.model.state.lockholder import LockHolder

@@ -20,10 +20,10 @@ from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UsageError, WireError
 from redkeep.messages import tr
+from redkeep.messages.lists import either
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.finding import either
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.planning.accounts.applicationchanges import change_of_primary

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any, Literal
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.bridges import proxy_host
 from redkeep.model.deploymentfile.spec import Mode, Spec
 from redkeep.model.events import Approve
-from redkeep.model.finding import listed
 from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Address
 from redkeep.model.values import Value

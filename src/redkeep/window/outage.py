@@ -12,8 +12,8 @@ from contextlib import closing
 from redkeep.errors import EngineError, ReplyError
 from redkeep.hosts.base import Host
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView
 from redkeep.model.typed.sizes import duration
 from redkeep.planning.restarts.stopping.health import Views, is_saving

@@ -14,9 +14,10 @@ from pathlib import Path
 from redkeep.alerts.marks import TICK_S, Marks
 from redkeep.alerts.recipients import Recipients
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.endoflife import VULNERABILITIES
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import duration
 from redkeep.model.window.lastround import LastRound, Result
 from redkeep.planning.window.turns import Outcome

@@ -14,8 +14,8 @@ from typing import BinaryIO
 
 from redkeep.errors import EngineError, HostError, LockedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.state.lockholder import window_line
 from redkeep.model.topology import NodeView
 from redkeep.model.updates.packageversions import series_of

@@ -13,7 +13,7 @@ from redkeep.hosts.facts.upkeep import write_note
 from redkeep.hostscripts import invocation
 from redkeep.install import package
 from redkeep.messages import joined, tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.restarts.stopping.guard import Answer, Stop, installing, may_stop

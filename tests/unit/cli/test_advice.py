@@ -21,11 +21,11 @@ from redkeep.cli.subject import subject_of
 from redkeep.errors import RedkeepError
 from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
-from redkeep.messages.text import advised, commands_of
+from redkeep.messages.text import Command, advised, commands_of
 from redkeep.messages.translation import translated
 from redkeep.model.advice import ACCESS_OPTIONS, SUBJECT, WITHOUT_FILE, Run, Subject, again
 from redkeep.model.failover.remedy import Remedy
-from redkeep.model.finding import Command, Finding, fix_lines
+from redkeep.model.finding import Finding, fix_lines
 from redkeep.model.health import Advice
 from redkeep.model.state.requests import RestoreRequest
 from redkeep.run.door import partner_texts

@@ -5,7 +5,8 @@ from __future__ import annotations
 from redkeep.cli.checkreport import changes_text, checked_text, merge_findings
 from redkeep.doctor.rules import CheckResult
 from redkeep.messages.columns import width
-from redkeep.model.finding import Command, Finding, Report, Severity, fix_lines
+from redkeep.messages.text import Command
+from redkeep.model.finding import Finding, Report, Severity, fix_lines
 
 
 def finding(subject: str, *, fix: str = "do it", evidence: str = "seen") -> Finding:

@@ -17,9 +17,9 @@ from redkeep.keys.primaries import Primaries
 from redkeep.keys.room import Demand
 from redkeep.keys.scanning import map_databases
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.finding import all_of
 from redkeep.wire import replies
 
 #: After the deletion, ``apply`` would let applications use the incomplete keys.

@@ -15,8 +15,8 @@ from redkeep.backup.owners import Owner
 from redkeep.keys.activity import WriteCounts
 from redkeep.keys.comparing import Difference
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import all_of
 from redkeep.model.keys.typedpatterns import prefix_as_pattern
 from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.state.requests import RestoreRequest

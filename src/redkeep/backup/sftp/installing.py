@@ -13,10 +13,11 @@ from redkeep.backup.sftp.machine import Machine, keys_file, owner_login, routes
 from redkeep.backup.sftp.trial import Trial, try_login
 from redkeep.errors import CommandFailed, HostError, RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.events import Approve, Emit, Note, question
-from redkeep.model.finding import Command, listed
 from redkeep.planning.derive import State
 from redkeep.run.session import Session
 

@@ -14,9 +14,10 @@ from redkeep.backup.sftp.installing import (
 from redkeep.backup.sftp.machine import owner_login, routes
 from redkeep.backup.sftp.trial import Trial, unreachable_from
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.backup.sftpaddress import SftpAddress
 from redkeep.model.events import Approve
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding
 from redkeep.model.typed.sizes import human
 from redkeep.planning.backup.verificationtraffic import data_bytes, store_needs
 from redkeep.planning.derive import State

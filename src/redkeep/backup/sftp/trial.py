@@ -14,7 +14,7 @@ from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
 from redkeep.model.backup.sftpaddress import SftpAddress
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.session import Session

@@ -33,8 +33,9 @@ def destroy(
     """
     spec = load_spec(file)
     from redkeep.backup.sftp.leaving import leave_store
+    from redkeep.messages.lists import listed
     from redkeep.migrate.destroying import leave_migration
-    from redkeep.model.finding import by_key, listed
+    from redkeep.model.grouping import by_key
     from redkeep.usecases.destroy import destroy as use_case
 
     result = run(

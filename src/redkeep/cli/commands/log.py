@@ -23,9 +23,9 @@ from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import run
 from redkeep.errors import HostError, RefusedError, UsageError, WireError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,8 +17,9 @@ from redkeep.cli.output import bullets, out, show, table, wrapped
 from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.cli.services import services_of
 from redkeep.messages import joined, tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.transfer import copied_line
 
 if TYPE_CHECKING:

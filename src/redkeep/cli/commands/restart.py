@@ -10,8 +10,8 @@ from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOptio
 from redkeep.cli.output import bullets, err, show
 from redkeep.cli.running import run
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 
 
 def restart(

@@ -14,10 +14,10 @@ from redkeep.cli.output import bullets, clean, out, show, table, wrapped
 from redkeep.cli.problems import problem_forms
 from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.messages import joined, tr, trn
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration, human
 
 if TYPE_CHECKING:

@@ -12,9 +12,10 @@ from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.errors import WireError
 from redkeep.hosts.containers.stopped import by_place, log_with_settings, stopped_containers
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.failover.pastfailovers import timeline
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.logs.serverlog import LogEvent, unit_events
 from redkeep.model.topology import Unreachable
 from redkeep.model.typed.targets import Target

@@ -10,11 +10,11 @@ from pathlib import Path
 from redkeep.doctor.check import examine_adopted, raise_unreachable, source_of_file
 from redkeep.errors import WireError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
-from redkeep.model.finding import listed
 from redkeep.model.health import HealthState
 from redkeep.model.logs.timeline import deaths, seconds_ago, unexplained_start
 from redkeep.model.slots import SLOTS

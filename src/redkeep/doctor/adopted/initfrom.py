@@ -22,7 +22,7 @@ from redkeep.model.advice import Run, for_each
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.migrate.advice import migrate_instead
 from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import Address

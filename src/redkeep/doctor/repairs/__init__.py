@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from redkeep.doctor.repairs.repair import HostRepair, Repair, RepairInput, Secret, config_set
 from redkeep.doctor.rulehelpers.commands import SettingCommand
 from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.plan import Plan
 
 

@@ -6,9 +6,9 @@ from typing import Literal
 
 from redkeep.doctor.registry import Fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, Origin
-from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 from redkeep.planning.firewall.allowfrom import covers
 from redkeep.planning.network.probes import HERE, THE_HOSTS, security_group_fix

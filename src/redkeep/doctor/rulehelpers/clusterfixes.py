@@ -13,9 +13,10 @@ from redkeep.doctor.rulehelpers.dataloss import doubt_about, newest_copy
 from redkeep.doctor.rulehelpers.ownservers import remedy_fix, restore_by_apply
 from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
 from redkeep.model.slots import SLOTS, to_ranges
 from redkeep.model.topology import Address
 

@@ -10,7 +10,7 @@ from functools import cached_property
 
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value

@@ -10,12 +10,12 @@ from redkeep.doctor.rulehelpers.containerfixes import definition_of, lasting_cha
 from redkeep.doctor.rulehelpers.ownservers import setting_fix
 from redkeep.doctor.rulehelpers.settingdifferences import is_on_command_line
 from redkeep.messages import tr
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.containers.container import ContainerAddress
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.configrewrite import rewrite_hazard
 from redkeep.model.engine.versions import Version
-from redkeep.model.finding import Command
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.layout import deployment_of
 

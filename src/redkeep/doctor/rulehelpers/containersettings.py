@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from redkeep.doctor.registry import Fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.bridges import HOST_NAME
 from redkeep.model.containers.container import Container
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, HostFacts
 from redkeep.wire.commandlog import without_port

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from redkeep.messages import tr
+from redkeep.messages.text import Command
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import HostFacts, NodeView
 from redkeep.model.values import Value
 

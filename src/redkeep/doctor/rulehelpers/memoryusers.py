@@ -5,9 +5,9 @@ from __future__ import annotations
 from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Connection
-from redkeep.model.finding import listed
 from redkeep.model.memory.contents import LargeKey, MemoryUse, Pattern
 from redkeep.model.troubles import threshold
 from redkeep.model.typed.sizes import duration, human

@@ -8,9 +8,9 @@ from redkeep.doctor.registry import FindingDraft
 from redkeep.doctor.rulehelpers.nodetraffic import NodeTraffic
 from redkeep.doctor.rulehelpers.pasterrors import MIN_ERRORS, RECENT_S
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Usage
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups
 

@@ -9,11 +9,11 @@ import re
 from collections.abc import Sequence
 
 from redkeep.messages import tr
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.failover.remedy import Remedy
-from redkeep.model.finding import Command
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.hostfiles.redisconf import same_value
 

@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 from redkeep.doctor.rulehelpers.nodetraffic import MOVES_KEYS, NodeTraffic
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Usage
 from redkeep.model.failover.pastfailovers import failovers
-from redkeep.model.finding import Severity, listed
+from redkeep.model.finding import Severity
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups, is_application
 from redkeep.observe.usage.errorreplies import failing_commands

@@ -18,9 +18,11 @@ from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, repoint_fix, 
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import ClusterView, SentinelEntry
 from redkeep.model.values import Value
 from redkeep.planning.failover.quorum import votes

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Collection
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Node, number
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.errorreplies import failing_commands

@@ -14,9 +14,10 @@ from redkeep.doctor.rulehelpers.commands import (
 )
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
 from redkeep.model.topology import SentinelEntry
 
 

@@ -8,7 +8,7 @@ from redkeep.doctor.rulehelpers.addresses import serves_other_hosts
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import SentinelEntry, SentinelPeer
 from redkeep.model.values import Value

@@ -12,10 +12,11 @@ from redkeep.doctor.registry import FindingDraft
 from redkeep.doctor.rulehelpers.commands import explain_command
 from redkeep.doctor.rulehelpers.unknowncommands import unknown_commands_finding
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Connection, Usage
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import Severity, listed
+from redkeep.model.finding import Severity
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups, recent_clients
 from redkeep.observe.usage.servertime import own_work

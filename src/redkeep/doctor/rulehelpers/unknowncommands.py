@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from redkeep.doctor.registry import FindingDraft
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.observe.usage.servertime import own_work
 
 

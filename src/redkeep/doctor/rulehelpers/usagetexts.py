@@ -6,10 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import user_option
 from redkeep.messages import joined, tr, tr_in, trn
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.doctor.usage import KeyUse, Usage
-from redkeep.model.finding import Command, listed
 from redkeep.model.typed.sizes import human
 from redkeep.model.typed.targets import Target
 from redkeep.observe.usage.clients import senders

@@ -65,9 +65,10 @@ from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr, with_translation
 from redkeep.messages.columns import join_lines
+from redkeep.messages.text import Command
 from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.engine.endoflife import TABLE_DATE
-from redkeep.model.finding import Command, Finding, Report, fix_lines
+from redkeep.model.finding import Finding, Report, fix_lines
 from redkeep.model.health import Health
 from redkeep.model.updates.fixes import Updates
 from redkeep.model.values import Value

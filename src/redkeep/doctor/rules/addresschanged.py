@@ -12,9 +12,11 @@ from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address
 

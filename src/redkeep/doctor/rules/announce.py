@@ -23,9 +23,11 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_sa
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import SILENT, Checkup, Node, Visit, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import BUS_OFFSET, Address
 from redkeep.observe.advertised import AdvertisedAddress, advertised_addresses, live_addresses

@@ -9,9 +9,9 @@ from redkeep.doctor.rulehelpers.commands import cli, set_and_save
 from redkeep.doctor.rulehelpers.nodetraffic import RAISE_MAXCLIENTS, NodeTraffic
 from redkeep.doctor.rulehelpers.usagetexts import measured, per_second
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Usage
-from redkeep.model.finding import listed
 from redkeep.model.troubles import threshold
 from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.clients import IDLE_S, ClientGroup, client_groups, is_application, max_clients

@@ -9,10 +9,12 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.containersettings import applications, configured_addresses, obstacle
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.clientside import ClientSide, ShutOut
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.observe.usage.clients import is_application
 
 #: From this share of the local ports on, a burst of connections finds none.

@@ -15,9 +15,11 @@ from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, me
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import BUS_OFFSET, Address
 
 #: Flags in CLUSTER NODES: most primaries regard the node as down ("fail"), or only the reporting node does ("fail?").

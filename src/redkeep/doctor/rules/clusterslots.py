@@ -24,9 +24,11 @@ from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.slots import SLOTS, to_ranges
 from redkeep.observe.clusterlines import cluster_members
 

@@ -15,10 +15,11 @@ from redkeep.doctor.rulehelpers.settingdifferences import (
     setting_differences,
 )
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.engine.versions import immutable_settings
-from redkeep.model.finding import Command, listed
 
 #: Tolerance for comparing uptime with file times: both are in whole seconds.
 _PRECISION_S = 2.0

@@ -17,9 +17,9 @@ from redkeep.doctor.rulehelpers.containerfixes import (
 )
 from redkeep.doctor.rulehelpers.settingdifferences import values_in_file
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.containers.container import Container
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import listed
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
 #: The defaults, in all versions, of the settings that owners and fixes change most (config.c).

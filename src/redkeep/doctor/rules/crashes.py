@@ -9,10 +9,11 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.failover.pastfailovers import Failover, failovers
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.logs.serverlog import DEATHS, LogEvent
 from redkeep.model.logs.timeline import CHECKED_PERIOD, deaths, seconds_ago, unexplained_start
 from redkeep.model.typed.sizes import duration

@@ -8,8 +8,8 @@ from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import listens_beyond_loopback, vantage_text
 from redkeep.doctor.rulehelpers.commands import config_file_of
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.planning.network.probes import HERE
 

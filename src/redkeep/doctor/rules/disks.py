@@ -9,9 +9,11 @@ from redkeep.doctor.rulehelpers.commands import largest_files, set_and_save
 from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.usagetexts import short_time
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.troubles.fullness import needed_on_disk
 from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.bottlenecks import waits_for_disk

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import listed
 
 
 @rule("dns-mismatch", "error")

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rules.health import advised_fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import listed
 from redkeep.model.troubles import PROXY_KINDS
 
 

@@ -21,10 +21,11 @@ from redkeep.doctor.rulehelpers.containerfixes import definition_of, recreation_
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.tlssessions import caching_opens_bus, closed_bus_fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.container import Container
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_public
 from redkeep.model.topology import Address
 

@@ -36,9 +36,11 @@ from redkeep.doctor.rulehelpers.timeouts import (
     node_timeout_ms,
 )
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run, for_each
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.observe.containerfacts import container_name
 

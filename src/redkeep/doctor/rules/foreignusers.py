@@ -9,9 +9,10 @@ from redkeep.doctor.rulehelpers.aclrights import is_harmless
 from redkeep.doctor.rulehelpers.commands import cli, save_users_commands
 from redkeep.doctor.rulehelpers.logins import acl_users
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.planning.accounts.foreignusers import dangers
 from redkeep.planning.hostfiles.acl import unmanaged_users
 

@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 from redkeep.doctor.registry import FindingDraft, Fix
 from redkeep.doctor.rulehelpers.windowturn import Turn
 from redkeep.messages import tr, tr_in
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import Command, Finding
+from redkeep.model.finding import Finding
 from redkeep.model.health import Condition, Topic
 from redkeep.model.troubles import TROUBLES
 

@@ -40,9 +40,11 @@ from redkeep.doctor.rulehelpers.startadvice import (
 )
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, SentinelEntry
 from redkeep.model.typed.sizes import duration

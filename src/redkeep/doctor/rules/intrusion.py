@@ -10,8 +10,8 @@ from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.doctor.rulehelpers.intrusionsigns import signs_in_settings
 from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_public
 from redkeep.model.topology import Address, NodeView
 

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import set_on_each
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import counter
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.observe.usage.clients import client_groups, recent_clients
 from redkeep.observe.usage.servertime import (
     categories,

@@ -16,9 +16,10 @@ from redkeep.doctor.rulehelpers.usagetexts import (
     top_command,
 )
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.doctor.usage import KeyUse, Usage
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.slots import key_slot
 from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.bottlenecks import (

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
+from redkeep.messages.lists import listed
 from redkeep.model.copies.lossnotices import loss_notices
 from redkeep.model.doctor.checkup import Checkup
-from redkeep.model.finding import listed
 
 
 @rule("writes-may-be-missing", "warning")

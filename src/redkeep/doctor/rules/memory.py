@@ -18,9 +18,9 @@ from redkeep.doctor.rulehelpers.memoryusers import (
 from redkeep.doctor.rulehelpers.oomkills import oom_kill_age
 from redkeep.doctor.rulehelpers.usagetexts import keys_command
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import listed
 from redkeep.model.logs.timeline import deaths
 from redkeep.model.topology import NodeView
 from redkeep.model.troubles.fullness import can_evict, counted_memory, is_memory_low, key_counts

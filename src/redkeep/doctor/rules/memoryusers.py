@@ -24,9 +24,9 @@ from redkeep.doctor.rulehelpers.memoryusers import (
 )
 from redkeep.doctor.rulehelpers.usagetexts import keys_command, per_second
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import Usage
-from redkeep.model.finding import listed
 from redkeep.model.memory.contents import KeyTrend, LargeKey, MemoryUse, Pattern
 from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.bottlenecks import blocking_calls, expensive_command, heavy_traffic

@@ -14,10 +14,10 @@ from redkeep.doctor.rulehelpers.openings import unanswered_at_sentinel
 from redkeep.doctor.rulehelpers.pasterrors import RECENT_S
 from redkeep.doctor.rulehelpers.usagetexts import measured, per_second
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import OWN_NAME, Connection, Usage
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups, is_application, recent_clients
 from redkeep.observe.usage.servertime import (

@@ -8,9 +8,11 @@ from redkeep.doctor.registry import Need, Rule
 from redkeep.doctor.rulehelpers.addresses import vantage_text
 from redkeep.doctor.rulehelpers.admission import is_meant_to_fail
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Finding, by_key, listed
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import Unreachable
 from redkeep.observe.usage.culprits import HOT_KEYS
 from redkeep.planning.network.probes import HERE

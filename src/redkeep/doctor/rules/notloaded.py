@@ -10,10 +10,11 @@ from urllib.parse import quote
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import login_user_name, on_host, tls_options
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import SUBJECT, Run
 from redkeep.model.datafiles.unloadedkeys import unloaded_files
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
 from redkeep.observe.containerfacts import container_name
 
 

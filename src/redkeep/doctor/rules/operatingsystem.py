@@ -10,9 +10,11 @@ from redkeep.doctor.rulehelpers.commands import restart_advice
 from redkeep.doctor.rulehelpers.containerfixes import definition_of, recreation_warning
 from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand, InspectedHost, inspected_hosts
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import human
 from redkeep.planning.placement.preflight import clock_skew
 

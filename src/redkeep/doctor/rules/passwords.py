@@ -31,10 +31,12 @@ from redkeep.doctor.rulehelpers.containerfixes import definition_of
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.engine.versions import Capability
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.observe.passwordstrength import COMMON_DIGESTS, weakness
 from redkeep.planning.hostfiles.acl import digest

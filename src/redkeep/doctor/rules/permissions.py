@@ -12,6 +12,7 @@ from redkeep.doctor.rulehelpers.commands import cli, save_users_commands
 from redkeep.doctor.rulehelpers.logins import acl_users, missing_rights_fix
 from redkeep.doctor.rulehelpers.nodetraffic import NodeTraffic
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.accounts import Account
@@ -20,7 +21,8 @@ from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.doctor.nodedetails import AclLogEntry
 from redkeep.model.doctor.usage import OWN_NAME
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import Severity, by_key, listed
+from redkeep.model.finding import Severity
+from redkeep.model.grouping import by_key
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.servertime import categories
 

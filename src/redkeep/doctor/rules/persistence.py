@@ -24,11 +24,11 @@ from redkeep.doctor.rulehelpers.startcommands import (
     is_dedicated_folder,
 )
 from redkeep.messages import joined, tr
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.containers.container import Container
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.engine.process import Disk
-from redkeep.model.finding import Command
 from redkeep.model.topology import NodeView
 from redkeep.model.typed.sizes import duration, human
 from redkeep.planning.health.writewarnings import failed_saves

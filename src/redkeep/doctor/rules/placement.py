@@ -9,9 +9,10 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.observe.containerfacts import container_name
 from redkeep.planning.placement.assignment import majority
 

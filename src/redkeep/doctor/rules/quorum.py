@@ -13,9 +13,10 @@ from redkeep.doctor.rulehelpers.commands import cli, config_file_of, on_host
 from redkeep.doctor.rulehelpers.sentinelfixes import quorum_fix, sentinels_by_apply
 from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.planning.failover.quorum import votes
 from redkeep.planning.placement.assignment import majority
 

@@ -17,9 +17,9 @@ from redkeep.doctor.rulehelpers.risingerrors import rising_evidence
 from redkeep.doctor.rulehelpers.uncountederrors import uncounted_errors
 from redkeep.doctor.rulehelpers.unknowncommands import unknown_commands_finding
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.clients import client_groups, is_application
 from redkeep.observe.usage.errorreplies import failing_commands, rising

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, save_users_commands
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, Unreplayable
-from redkeep.model.finding import listed
 from redkeep.planning.edits.replay import WITHOUT_LOSS, skipped_writes
 from redkeep.planning.hostfiles.acl import APP, CLOSED
 

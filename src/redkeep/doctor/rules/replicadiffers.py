@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.logins import acl_users
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import listed
 from redkeep.observe.usage.clients import is_application
 
 #: Applications notice any other value of these settings.

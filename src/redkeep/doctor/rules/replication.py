@@ -15,9 +15,11 @@ from redkeep.doctor.rulehelpers.logins import replication_login_error
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import Severity, by_key, listed
+from redkeep.model.finding import Severity
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.network.transfer import sync_transfer
 from redkeep.model.topology import Address, NodeView, ReplicaLine

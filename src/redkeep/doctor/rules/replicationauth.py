@@ -40,8 +40,10 @@ from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import NodeView
 from redkeep.observe.usage.servertime import REPLICATION
 from redkeep.wire.commandlog import without_port

@@ -16,10 +16,11 @@ from redkeep.doctor.rulehelpers.startfailures import for_managed_server, start_f
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_finding
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.engine.process import ProcessFacts
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import duration
 
 #: Time allowed for a failover after the failure is detected. A restart after this time is safe.

@@ -9,10 +9,11 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
 from redkeep.doctor.rules.replication import MAX_BACKLOG_BYTES
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.engine.versions import Engine, oldest_that_reads
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import NodeView
 from redkeep.model.typed.sizes import human
 from redkeep.observe.replicationrate import BACKLOG_S, input_rate

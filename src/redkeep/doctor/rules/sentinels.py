@@ -28,9 +28,10 @@ from redkeep.doctor.rulehelpers.sentinelgroups import (
 )
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import Address
 from redkeep.planning.failover.quorum import MAX_PLAUSIBLE_EPOCH, epoch_of
 

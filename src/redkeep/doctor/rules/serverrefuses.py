@@ -27,10 +27,12 @@ from redkeep.doctor.rulehelpers.risingerrors import clients_of, rising_evidence
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
 from redkeep.messages import tr, tr_in, trn
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import Command, Severity, listed
+from redkeep.model.finding import Severity
 from redkeep.model.topology import NodeView
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.errorreplies import rising

@@ -17,9 +17,9 @@ from redkeep.doctor.rulehelpers.unitfaults import (
     wrong_type,
 )
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.nodedetails import ServerLog
-from redkeep.model.finding import listed
 
 #: A server that answers has told systemd so within this time, if it ever does.
 _START_S = 2

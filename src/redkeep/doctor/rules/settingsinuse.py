@@ -9,10 +9,10 @@ from redkeep.doctor.rulehelpers.commands import cli, set_and_save
 from redkeep.doctor.rulehelpers.tlssessions import caching_opens_bus, closed_bus_fix
 from redkeep.doctor.rules.sharedfiles import shared_config_files
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import counter
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import human
 from redkeep.observe.usage.clients import client_groups, recent_clients
 

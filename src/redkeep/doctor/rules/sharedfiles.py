@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 
 #: A server with a lower process ID is taken to run in a container, where equal paths are different files.
 _FIRST_HOST_PID = 100

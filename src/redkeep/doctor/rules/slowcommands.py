@@ -13,7 +13,7 @@ from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.doctor.nodedetails import SlowCommand
 from redkeep.model.doctor.usage import KeyUse, Usage
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.typed.sizes import duration
 from redkeep.observe.usage.bottlenecks import (
     RECENT_S,

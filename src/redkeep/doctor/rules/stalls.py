@@ -8,9 +8,9 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.usagetexts import measured, per_second, short_time
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.doctor.usage import HostPressure, Usage
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.usage.bottlenecks import (
     MIB,

@@ -12,9 +12,10 @@ from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
 from redkeep.doctor.rulehelpers.ownservers import restore_by_apply
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Certificate, Checkup
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.observe.advertised import advertised_addresses
 

@@ -10,11 +10,12 @@ from redkeep.doctor.rulehelpers.containerfixes import definition_of, recreation_
 from redkeep.doctor.rulehelpers.migratedaway import is_migrated_away
 from redkeep.install import bundled
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.engine.verdict import Verdict, judge
 from redkeep.model.engine.versions import EngineRequest
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import NodeView
 
 _UPGRADE_ORDER = tr("replicas first, then a switchover, the old primary last")

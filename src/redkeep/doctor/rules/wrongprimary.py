@@ -11,9 +11,10 @@ from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.promotion import promote_by_hand
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.copies.comparison import Copy, best_of
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import Address, NodeView
 from redkeep.wire.commandlog import without_port
 

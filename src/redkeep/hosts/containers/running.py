@@ -14,8 +14,8 @@ from redkeep.errors import HostError, HostUnreachable, UsageError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.containers.container import Container, ContainerName, Mount, named
-from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 
 _USUAL_PORT = 6379

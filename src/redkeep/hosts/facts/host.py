@@ -23,7 +23,7 @@ from redkeep.messages import tr
 from redkeep.model.containers.bridges import parse_containers
 from redkeep.model.copies.dataage import parse_heard
 from redkeep.model.doctor.sentinelfile import saved_settings
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.memory.otherdeployments import parse_neighbours
 from redkeep.model.memory.otherprograms import KERNEL_BYTES, parse_programs
 from redkeep.model.network.tunnel import parse_tunnels

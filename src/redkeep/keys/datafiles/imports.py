@@ -16,7 +16,7 @@ from redkeep.keys.datafiles.content import chunks, local_file
 from redkeep.keys.datafiles.rdb import RdbRecord, is_rdb, read_start, select_ranges, write_ranges
 from redkeep.keys.datafiles.replay import slot_deletion, words_of
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.slots import SLOTS, key_slot
 
 #: The name of each import -> its first and last slots.

@@ -13,6 +13,7 @@ from typing import get_args
 from redkeep.errors import RefusedError, UsageError
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.checks.firstlook import CACHED_SCRIPTS, first_counts
 from redkeep.migrate.checks.modules import missing_modules
 from redkeep.migrate.checks.users import accounts_are_applied, missing_logins, old_default_is_off
@@ -25,7 +26,6 @@ from redkeep.model.deploymentfile.editing import with_entries, yaml_value
 from redkeep.model.deploymentfile.spec import Eviction, Spec
 from redkeep.model.engine.commands import allowed_commands, command_categories
 from redkeep.model.engine.versions import Capability, Version
-from redkeep.model.finding import listed
 from redkeep.model.migrate.otherdeployment import PARTNER
 from redkeep.model.typed.sizes import format_size, parse_size
 from redkeep.model.typed.text import decode, encode_like

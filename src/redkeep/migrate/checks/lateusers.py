@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.checks.behaviour import login_changes
 from redkeep.migrate.checks.users import accounts_are_applied
 from redkeep.migrate.oldserver import optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.events import Note
-from redkeep.model.finding import listed
 from redkeep.wire import replies
 from redkeep.wire.commandlog import is_own
 

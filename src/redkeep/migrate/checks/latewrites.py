@@ -6,6 +6,7 @@ import contextlib
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.migrate.checks.marks import take_mark
 from redkeep.migrate.copy.keysteps import KeySteps, compare_result
@@ -13,7 +14,6 @@ from redkeep.migrate.copy.keywork import check_keys
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.fence import blocked_writes
 from redkeep.model.events import Note
-from redkeep.model.finding import listed
 from redkeep.planning.migrate.latewrites import late_writes
 from redkeep.wire import replies
 

@@ -11,10 +11,10 @@ from redkeep.errors import RefusedError, ReplyError
 from redkeep.keys.moduledata import modules_of
 from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.oldserver import command_calls, optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.modules.makersdata import ONLY_KEYS, SEARCH, modules_line, unmatched
 from redkeep.wire import replies

@@ -9,6 +9,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.newer import warn_if_untested
 from redkeep.keys.primaries import Primary, primaries_of
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of, listed
 from redkeep.migrate.checks.modules import (
     module_obstacle,
     require_no_indexes,
@@ -20,7 +21,6 @@ from redkeep.migrate.oldserver import optional, renamed_writes, replication_refu
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.engine.versions import Capability
-from redkeep.model.finding import all_of, listed
 from redkeep.model.typed.sizes import human
 from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.wire import replies

@@ -19,8 +19,8 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts.host import FactsQuery, gather_facts
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.sides import OldContainer, Sides
-from redkeep.model.finding import listed
 from redkeep.model.firewall import Opening
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.migrate.relay import Relay

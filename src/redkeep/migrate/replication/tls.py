@@ -17,8 +17,8 @@ from typing import Any
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of
 from redkeep.migrate.sides import Sides
-from redkeep.model.finding import all_of
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import Address
 from redkeep.planning.migrate.record import CERTIFICATES

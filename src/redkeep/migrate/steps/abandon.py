@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.control import CLOSED, config_get, config_set
 from redkeep.migrate.copy.keysteps import KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys
@@ -27,7 +28,6 @@ from redkeep.migrate.steps.settings import reset_old_settings
 from redkeep.migrate.steps.undo import remove_undo
 from redkeep.model.advice import Run
 from redkeep.model.events import Note
-from redkeep.model.finding import listed
 from redkeep.model.topology import Unreachable
 from redkeep.planning.failover.switchover import NOWHERE
 from redkeep.planning.hostfiles.acl import REPLICATION

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.checks.behaviour import behaviour_warnings, changed_settings, write_settings
 from redkeep.migrate.checks.compatibility import application_warnings
 from redkeep.migrate.checks.firstlook import first_counts
@@ -36,7 +37,6 @@ from redkeep.migrate.steps.front import direct_clients, front_changes, require_f
 from redkeep.migrate.steps.oldfiles import keep_old_files, warn_of_snapshot
 from redkeep.migrate.steps.settings import stop_replicating
 from redkeep.model.events import Note, question
-from redkeep.model.finding import listed
 from redkeep.model.modules.makersdata import ONLY_KEYS, SEARCH
 from redkeep.run.migrate.observing import folder_of
 from redkeep.state.unfinished import FIRST_STEP

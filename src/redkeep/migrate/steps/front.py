@@ -13,6 +13,7 @@ from dataclasses import asdict
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.checks.lostkeys import sightings
 from redkeep.migrate.checks.sameserver import identity_of, require_same_from_proxies
 from redkeep.migrate.checks.users import both_accept_default
@@ -24,7 +25,6 @@ from redkeep.migrate.steps.proxies import require_reachable_proxies, update_prox
 from redkeep.model.advice import Run
 from redkeep.model.endpoint import FRONT, OldServer
 from redkeep.model.events import Note
-from redkeep.model.finding import listed
 from redkeep.model.typed.targets import parse_target
 from redkeep.planning.endpoint.proxies import reachable_proxies
 from redkeep.planning.migrate.record import Migration

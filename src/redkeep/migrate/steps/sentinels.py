@@ -16,11 +16,11 @@ from collections.abc import AsyncIterator, Mapping
 
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.migrate.oldside import OldSide
 from redkeep.migrate.sides import Sides
 from redkeep.model.advice import Run
 from redkeep.model.events import Note
-from redkeep.model.finding import listed
 from redkeep.model.topology import Address
 from redkeep.model.typed.targets import parse_target
 from redkeep.planning.failover.switchover import NOWHERE

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.copies.kept import KeptCopy
-from redkeep.model.finding import Command, listed
 from redkeep.model.values import Value
 
 #: Records that follow each other within this time belong to one incident, and share a notice.

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from redkeep.model.doctor.usage import counter
 from redkeep.model.engine.process import DataFile, ProcessFacts
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 

@@ -26,7 +26,7 @@ from redkeep.model.doctor.nodedetails import Details, ServerLog
 from redkeep.model.doctor.usage import Usage
 from redkeep.model.engine.process import Disk, ProcessFacts
 from redkeep.model.failover.remedy import Remedy
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.health import Advice, Health, as_text
 from redkeep.model.logs.serverlog import LogEvent
 from redkeep.model.plan import Step

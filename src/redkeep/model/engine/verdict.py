@@ -15,7 +15,7 @@ from redkeep.model.engine.endoflife import (
 )
 from redkeep.model.engine.process import Package
 from redkeep.model.engine.versions import Engine, Version, newest_tested
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 

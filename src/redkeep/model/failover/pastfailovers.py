@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node, number
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.logs.serverlog import DEATHS, LogEvent
 from redkeep.model.logs.timeline import BOOT_S, covers, node_events
 from redkeep.model.values import Value

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from typing import Literal
 
 from redkeep.messages import joined, tr
-from redkeep.model.finding import by_key, either
+from redkeep.messages.lists import either
+from redkeep.model.grouping import by_key
 from redkeep.model.values import Value
 
 #: ``hosts`` is a pair of hosts, or any other group.

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from statistics import median
 
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 
 #: A UUID, a word that begins with eight hexadecimal digits, or two or more digits. The expression begins with a plain
 #: set of characters, which makes the search twice as fast.

@@ -11,7 +11,7 @@ from itertools import takewhile
 from statistics import median_low
 
 from redkeep.messages import tr
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.keys.patterns import MAX_NAME_BYTES, Shapes, key_text, patterns_of, signatures
 from redkeep.model.memory.contents import Growth, LargeKey, MemoryUse, Pattern, PatternGrowth, ProcessMemory
 

@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.nodedetails import FLUSH, SlowCommand
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.logs.serverlog import AFTER_KILL, DEATHS, LogEvent
 from redkeep.model.typed.sizes import duration
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.typed.sizes import human
 from redkeep.model.values import Value
 

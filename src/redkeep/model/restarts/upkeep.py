@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Literal
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.values import Value
 
 #: ``health`` is the health check of a container, and ``proxy`` the proxy of a deployment's ``endpoint:``.

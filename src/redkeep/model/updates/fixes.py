@@ -7,9 +7,9 @@ from dataclasses import field
 from typing import Any, Literal
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.process import Package
-from redkeep.model.finding import listed
 from redkeep.model.typed.sizes import duration
 from redkeep.model.values import Value
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.values import Value
 
 _UNIT_MINUTES = {"h": 60.0, "m": 1.0, "s": 1 / 60, "": 1 / 60}

@@ -11,7 +11,7 @@ from typing import Literal
 from redkeep.model.doctor.checkup import Node
 from redkeep.model.doctor.nodedetails import SlowCommand
 from redkeep.model.doctor.usage import Usage
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.observe.usage.servertime import (
     CONTAINERS,
     REPLICATION,

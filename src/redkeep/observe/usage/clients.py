@@ -7,10 +7,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import Node, number
 from redkeep.model.doctor.nodedetails import SlowCommand
 from redkeep.model.doctor.usage import Connection, counter
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.values import Value
 from redkeep.wire.commandlog import without_port
 

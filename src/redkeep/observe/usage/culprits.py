@@ -15,7 +15,7 @@ from redkeep.hosts.facts.pressure import pressure
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Checkup, Node, number
 from redkeep.model.doctor.usage import KeyUse, Usage
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.keys.tally import Tally
 from redkeep.observe.usage import bottlenecks
 from redkeep.observe.usage.clients import IDLE_S, clients_of, is_application, leaking_subscriber

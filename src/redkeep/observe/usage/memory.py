@@ -10,7 +10,7 @@ from typing import Any
 
 from redkeep.messages import tr, trn
 from redkeep.model.doctor.checkup import number
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.keys.patterns import shown_name
 from redkeep.model.keys.tally import LARGEST, NO_EXPIRY, Row, Tally
 from redkeep.model.memory.contents import LargeKey, ProcessMemory

@@ -7,9 +7,9 @@ from contextlib import suppress
 from ipaddress import ip_address, ip_network
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.commands import commands_in
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed

@@ -6,12 +6,12 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.accounts import EVERYTHING, Account
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine.commands import allowed_commands
 from redkeep.model.engine.versions import Capability, Engine
-from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.copies.comparison import compare
-from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.copies.bestcopy import best_replica, copy_of, replicas_with_data

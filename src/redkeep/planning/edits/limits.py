@@ -11,9 +11,9 @@ from contextlib import suppress
 from math import ceil
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine.versions import Version
-from redkeep.model.finding import listed
 from redkeep.model.plan import Plan
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.typed.sizes import format_size, human

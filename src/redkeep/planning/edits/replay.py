@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine.commands import allowed_commands, commands_in
 from redkeep.model.engine.versions import Capability, Engine
-from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN, APP, GUEST, REPLICATION, TESTER, WATCH

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.affects import EACH_HOST
 from redkeep.model.deploymentfile.keypaths import affects
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.engine.serverdefaults import defaults_of, usual_name, with_usual_names
 from redkeep.model.engine.versions import immutable_settings
-from redkeep.model.finding import listed
 from redkeep.model.topology import BAR, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.managedconf import SavedSettings

@@ -11,11 +11,11 @@ from typing import Any
 
 from redkeep.errors import HostUnreachable, RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
 from redkeep.model.containers.bridges import HOST_NAME, PROXY_ADDRESS
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.endpoint import FRONT, OLDEST_HAPROXY, OldServer, ProxyRecord
-from redkeep.model.finding import listed
 from redkeep.model.firewall import container_openings
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.plan import Plan, Step

@@ -12,9 +12,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.versions import Engine, EngineRequest, Installed
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.model.updates.packageversions import version_matches

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.copies.comparison import was_never_linked
 from redkeep.model.datafiles.loadfailure import LoadFailure
 from redkeep.model.doctor.checkup import number
 from redkeep.model.failover.remedy import Remedy
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice
 from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import Address, NodeView, Observed

@@ -18,10 +18,11 @@ from typing import Literal
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import either
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.failover.survival import LOSS_TEXTS, LossKind, Survival, named_losses
-from redkeep.model.finding import by_key, either
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placement.assignment import PlacedNode, Placement, majority, place

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import all_of, listed
 from redkeep.model.advice import Run
 from redkeep.model.containers.bridges import DOCKER_BRIDGES, Bridge, covers
-from redkeep.model.finding import Finding, all_of, listed
+from redkeep.model.finding import Finding
 from redkeep.model.firewall import FirewallRule, HostFirewall, Opening, PortRule, Zone, contains
 from redkeep.model.plan import Step
 from redkeep.model.slots import to_ranges

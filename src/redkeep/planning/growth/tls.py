@@ -14,9 +14,9 @@ from itertools import pairwise
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.versions import Capability
-from redkeep.model.finding import listed
 from redkeep.model.network.tlsstage import (
     ENCRYPTED,
     TLS_OFFSET,

@@ -19,8 +19,8 @@ from typing import Literal
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, as_text
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, Observed

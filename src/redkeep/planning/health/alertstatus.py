@@ -8,9 +8,9 @@ from datetime import datetime
 from typing import Any, Literal
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired

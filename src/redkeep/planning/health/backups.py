@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import BackupTimes
-from redkeep.model.finding import Command, listed
 from redkeep.model.health import (
     Advice,
     Condition,

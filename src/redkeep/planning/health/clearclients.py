@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.health import Condition, to_repair
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired

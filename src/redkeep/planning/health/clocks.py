@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
-from redkeep.model.finding import Command, listed
 from redkeep.model.health import Advice, Condition
 from redkeep.model.topology import HostFacts, Observed
 from redkeep.model.typed.sizes import duration

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr, trn
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import number
-from redkeep.model.finding import listed
 from redkeep.model.health import (
     Advice,
     Condition,

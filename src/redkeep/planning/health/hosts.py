@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
-from redkeep.model.finding import Command, listed
 from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
 from redkeep.planning.datafiles.datadisk import missing_disk, missing_disk_problem

@@ -6,8 +6,8 @@ import re
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
 from redkeep.model.topology import Observed
 from redkeep.model.typed.sizes import format_size, human
 from redkeep.planning.memory.maxmemory import counted_memory, is_nearly_full, memory_limit, running_limit

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
-from redkeep.model.finding import listed
 from redkeep.model.health import (
     Advice,
     Condition,

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.health import Advice, Condition, to_repair
 from redkeep.model.topology import Observed
 from redkeep.model.troubles import Kind

@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run, for_each
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.health import Advice, Answer, Condition, for_the_fix, to_repair
 from redkeep.model.network.transfer import Transfer
 from redkeep.model.slots import SLOTS

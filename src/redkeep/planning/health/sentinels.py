@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition, for_the_fix, to_repair
 from redkeep.model.topology import Observed, SentinelEntry
 from redkeep.model.troubles import Kind

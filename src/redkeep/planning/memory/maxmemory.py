@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Mapping
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
 from redkeep.model.memory.otherdeployments import Neighbour
 from redkeep.model.topology import HostFacts, NodeView, Observed
 from redkeep.model.troubles import limit_of

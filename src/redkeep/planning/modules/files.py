@@ -7,8 +7,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
+from redkeep.messages.text import Command
 from redkeep.model.engine.versions import Flavor
-from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.health import Advice
 from redkeep.model.modules.installed import MAKERS_FILES, ModuleFile, title_of
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.checks import search_problems
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine.versions import Capability
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.modules.installed import title_of
 from redkeep.planning.derive import State
 from redkeep.planning.modules.files import file_problems

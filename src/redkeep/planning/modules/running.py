@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import joined, tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.modules.installed import Module, ModuleTrial
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode

@@ -9,8 +9,8 @@ from collections.abc import Collection, Sequence
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.modules.makersdata import ONLY_KEYS, unmatched
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired

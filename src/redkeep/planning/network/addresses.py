@@ -14,9 +14,9 @@ from typing import Any, Literal
 
 from redkeep.errors import SpecError
 from redkeep.messages import tr, tr_in
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine.versions import Capability, Engine
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_private
 from redkeep.model.network.tlsstage import (
     ENCRYPTED,

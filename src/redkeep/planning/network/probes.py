@@ -8,9 +8,10 @@ from dataclasses import replace
 from typing import Literal
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Outcome
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding
 from redkeep.model.values import Value
 from redkeep.planning.network.addresses import AddressPlan
 from redkeep.planning.network.networks import cidr

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, Observed

@@ -15,8 +15,8 @@ from itertools import count
 from typing import Literal
 
 from redkeep.messages import tr
+from redkeep.messages.lists import either, listed
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import either, listed
 from redkeep.model.network.tlsstage import (
     PORT_OFFSETS,
     TlsStage,

@@ -7,8 +7,9 @@ from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of, listed
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import Finding, Severity, all_of, listed
+from redkeep.model.finding import Finding, Severity
 from redkeep.model.topology import HostFacts, Listener, Unreachable
 from redkeep.model.typed.sizes import format_size
 from redkeep.model.values import Value

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import number
 from redkeep.model.engine.versions import Engine, Version
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition, Topic, as_text, to_repair
 from redkeep.model.plan import Step
 from redkeep.model.restarts.nextstart import NOT_SETTINGS

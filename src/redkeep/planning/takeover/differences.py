@@ -7,11 +7,11 @@ import re
 from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.managedsettings import key_for_setting
 from redkeep.model.engine.process import ProcessFacts, SocketAccess
 from redkeep.model.engine.serverdefaults import defaults_of, with_usual_names
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Role, Unreachable
 from redkeep.planning.hostfiles.layout import Layout

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition
 from redkeep.planning.derive import State
 

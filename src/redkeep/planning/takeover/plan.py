@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.datafiles.unloadedkeys import unloaded_files
 from redkeep.model.deploymentfile.application import alternative_to
@@ -25,7 +26,6 @@ from redkeep.model.engine.commands import allowed_commands, commands_in
 from redkeep.model.engine.process import ProcessFacts
 from redkeep.model.engine.serverdefaults import with_usual_names
 from redkeep.model.engine.versions import Capability, Engine, Version
-from redkeep.model.finding import listed
 from redkeep.model.migrate.oldlogin import USER_VARIABLE
 from redkeep.model.network.privateranges import is_loopback
 from redkeep.model.plan import Step

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterator
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.managedsettings import is_group_name, is_socket_path
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine.process import SocketAccess
-from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.unixsocket import requested_mode, requested_path

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.deploymentfile.accounts import (
     EVERYTHING,
     FOR_LIBRARIES,
@@ -22,7 +23,6 @@ from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.engine.commands import allowed_commands, command_categories, commands_in
 from redkeep.model.engine.versions import Capability, Engine
-from redkeep.model.finding import listed
 from redkeep.model.values import Value
 from redkeep.planning.accounts.rights import Rights, comparable
 from redkeep.planning.hostfiles.acl import ADMIN, APP, HELLO, is_account

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, time
 
 from redkeep.model.engine.endoflife import TABLE_DATE
 from redkeep.model.engine.verdict import Verdict
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import NodeView
 from redkeep.model.updates.fixes import DueRestart, Fix, HostSoftware, Learned, Offer, OpenFlaw, Updates
 from redkeep.model.updates.packageversions import newest_first, newest_fix

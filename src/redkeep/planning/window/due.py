@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.process import Package
-from redkeep.model.finding import listed
 from redkeep.model.restarts.upkeep import Refusal
 from redkeep.model.updates.fixes import DueRestart
 from redkeep.model.updates.packageversions import newest_fix, version_matches

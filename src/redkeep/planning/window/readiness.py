@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.endpoint import FRONT
-from redkeep.model.finding import listed
 from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import HostFacts, NodeView
 from redkeep.model.typed.sizes import duration

@@ -8,11 +8,12 @@ from datetime import datetime
 from typing import Any, Literal
 
 from redkeep.messages import joined, tr, trn
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.engine.process import Package
 from redkeep.model.engine.repository import platform_of
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.restarts.upkeep import Refusal, Upkeep
 from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.typed.timezones import rule_of, zone_of

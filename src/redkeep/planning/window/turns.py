@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.typed.sizes import duration
 
 #: How far a turn is. The voters repeat it, and the holder begins a step only after they have.

@@ -14,8 +14,8 @@ from dataclasses import replace
 
 from redkeep.errors import EngineError, RedkeepError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Stage
 from redkeep.model.topology import Observed
 from redkeep.planning.cluster import in_creation

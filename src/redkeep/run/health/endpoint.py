@@ -9,9 +9,9 @@ from functools import partial
 
 from redkeep.errors import HostError, RedkeepError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.endpoint import OLD_SERVER, ProxyReport
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Answer, Condition
 from redkeep.model.topology import Observed, ProxyView, Unreachable
 from redkeep.observe.healthprobes import try_write

@@ -9,10 +9,10 @@ from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import Message, joined, tr
+from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.messages.text import Suggestion, commands_of, map_commands
 from redkeep.model.advice import Run, for_each
-from redkeep.model.finding import listed
 from redkeep.model.health import Advice, Condition
 from redkeep.model.values import Value
 from redkeep.planning.derive import State

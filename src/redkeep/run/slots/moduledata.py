@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from redkeep.errors import RefusedError
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.slots import in_ranges, key_slot
 from redkeep.planning.derive import State
 from redkeep.planning.slots.reshard import SlotMove, current_shards

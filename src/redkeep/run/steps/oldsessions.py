@@ -6,9 +6,9 @@ import asyncio
 
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import listed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.run.fleet import Fleet
 

@@ -14,11 +14,13 @@ from redkeep.install import choice, condaforge, rclone
 from redkeep.install.choice import Situation
 from redkeep.install.installation import SYSTEM_FOLDER, is_requested, other_sources_hint
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine.versions import EngineRequest
 from redkeep.model.events import Emit, Note
-from redkeep.model.finding import Finding, by_key, listed
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 from redkeep.model.plan import Plan
 from redkeep.model.updates.packageversions import series_of
 from redkeep.planning.derive import State

@@ -9,12 +9,12 @@ import yaml
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import all_of, listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.affects import PER_COMPUTER
 from redkeep.model.deploymentfile.edit import Edit, KeyChange
 from redkeep.model.deploymentfile.keyvalues import sections_of
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import all_of, listed
 from redkeep.run.session import Session
 from redkeep.state import newfile
 

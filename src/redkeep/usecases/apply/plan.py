@@ -9,12 +9,13 @@ from typing import Any
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.edit import KeyChange
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.failover.survival import Survival
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value

@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.finding import listed
 from redkeep.model.plan import Plan
 from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Role

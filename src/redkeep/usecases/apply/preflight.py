@@ -11,8 +11,9 @@ from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.facts.host import listeners
 from redkeep.hostscripts import invocation
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.planning.datafiles.datadisk import data_disk_findings
 from redkeep.planning.derive import State

@@ -11,10 +11,12 @@ from typing import Literal
 
 from redkeep.errors import RedkeepError
 from redkeep.messages import tr
+from redkeep.messages.text import Command
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit
-from redkeep.model.finding import Command, Finding, by_key
+from redkeep.model.finding import Finding
+from redkeep.model.grouping import by_key
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.session import Session

@@ -8,8 +8,8 @@ from datetime import datetime
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
+from redkeep.messages.lists import listed
 from redkeep.model.events import Approve
-from redkeep.model.finding import listed
 from redkeep.model.plan import Plan, Step
 from redkeep.planning.backup.refill import Refill, refills
 from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt

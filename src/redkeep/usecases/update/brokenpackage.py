@@ -5,7 +5,7 @@ from __future__ import annotations
 from redkeep.install import package
 from redkeep.messages import tr
 from redkeep.model.events import Approve, Emit, question
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.model.topology import Unreachable
 from redkeep.planning.derive import State
 from redkeep.run.context import Context

@@ -14,10 +14,11 @@ from typing import Any
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError, SpecError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
-from redkeep.model.finding import by_key, listed
+from redkeep.model.grouping import by_key
 from redkeep.model.plan import Plan
 from redkeep.model.updates.fixes import Fix, Updates
 from redkeep.model.values import Value

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Any
 
 from redkeep.model.advice import Run
-from redkeep.model.finding import by_key
+from redkeep.model.grouping import by_key
 from redkeep.watch.alerts.texts import Texts
 
 

@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from redkeep.doctor.explain.figures.shape import DeploymentShape, Figure, ServerSummary, figure
+from redkeep.messages.lists import listed
 from redkeep.model.doctor.checkup import number
-from redkeep.model.finding import listed
 from redkeep.planning.placement.assignment import majority
 
 #: A replica's delay before it asks for votes: the fixed part, the maximum random part, and the part per rank.

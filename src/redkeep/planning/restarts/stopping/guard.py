@@ -10,7 +10,7 @@ from dataclasses import field
 from typing import Literal
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.restarts.upkeep import MAX_NAMES, Refusal, Upkeep
 from redkeep.model.topology import HostFacts, NodeView
 from redkeep.model.updates.packageversions import version_matches

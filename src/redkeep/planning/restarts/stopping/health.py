@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from redkeep.messages import tr
-from redkeep.model.finding import listed
+from redkeep.messages.lists import listed
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.model.updates.packageversions import series_of
 

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from redkeep.errors import EngineError
 from redkeep.messages import tr
+from redkeep.messages.lists import all_of
 from redkeep.model.advice import Run
-from redkeep.model.finding import all_of
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.failover.switchover import is_primary

@@ -15,8 +15,8 @@ from dataclasses import replace
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
 from redkeep.messages import tr
+from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
-from redkeep.model.finding import listed
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.modules.installed import UNLOADS_MARK
 from redkeep.model.plan import Step
