@@ -26,6 +26,7 @@ from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.hostfiles.alerts import remove_alerts_script
 from redkeep.planning.hostfiles.layout import NodePaths
+from redkeep.planning.hostfiles.uninstall import remove_copies_script, remove_units_script, remove_user_script
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.migrate.record import MIGRATE
 from redkeep.planning.placement.assignment import host_of, port_of
@@ -39,7 +40,6 @@ from redkeep.run.removedhosts import contact_removed
 from redkeep.run.session import Session
 from redkeep.run.steps.endpoint import take_down_proxy
 from redkeep.run.steps.processes import stop_supervised
-from redkeep.run.steps.removal import remove_copies_script, remove_units_script, remove_user_script
 from redkeep.run.takeover import REPLACE_LIMIT, stop_old_script
 from redkeep.usecases.leftovers import remove_programs
 

@@ -17,6 +17,7 @@ from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.hostfiles.uninstall import remove_timers_script
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.hostfiles.unixsocket import with_socket
 from redkeep.planning.planner import plan as plan_apply
@@ -24,7 +25,6 @@ from redkeep.run.door import begin_change
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
-from redkeep.run.steps.removal import remove_timers_script
 from redkeep.usecases.endpoint import front_lines
 
 #: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would

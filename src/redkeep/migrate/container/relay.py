@@ -28,9 +28,10 @@ from redkeep.model.network.privateranges import is_loopback, is_public
 from redkeep.model.topology import HostFacts
 from redkeep.planning.firewall.hostfirewall import changes_in
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout
+from redkeep.planning.hostfiles.uninstall import close_all_script
 from redkeep.run.factsquery import own_rules
 from redkeep.run.migrate.relay import known_hosts, relay_state, relays_in_use, remove_relay
-from redkeep.run.steps.firewall import close_all_script, open_in
+from redkeep.run.steps.firewall import open_in
 from redkeep.run.waiting import wait_for
 
 #: The relay takes a port up to this far above the deployment's, which a security group with a range has open.

@@ -75,7 +75,7 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "settle-slots": slots.settle_slots,
     "remove-node": removal.remove_node,
     "clear-node": removal.clear_node,
-    "reset-sentinel": removal.reset_sentinel,
+    "reset-sentinel": sentinels.reset_sentinel,
     "clean-host": removal.clean_host,
     "install-haproxy": endpoint.install,
     "set-proxy": endpoint.set_proxy,

@@ -17,10 +17,11 @@ from redkeep.planning.endpoint.proxies import has_filter, port_changes
 from redkeep.planning.hostfiles.acl import ENDPOINT
 from redkeep.planning.hostfiles.haproxy import route_command
 from redkeep.planning.hostfiles.layout import Layout, ProxyLayout
+from redkeep.planning.hostfiles.uninstall import close_all_script
 from redkeep.planning.provision import changed_files
 from redkeep.run.context import Context
 from redkeep.run.endpoint import ask_proxy
-from redkeep.run.steps.firewall import close_all_script, close_in, open_in
+from redkeep.run.steps.firewall import close_in, open_in
 from redkeep.run.waiting import wait_for
 
 #: Seconds until a proxy must report its new configuration.

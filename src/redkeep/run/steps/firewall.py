@@ -45,17 +45,6 @@ async def close_in(host: Host, layout: Layout, changes: FirewallChanges) -> None
         await _load_chain(host, layout, [*changes.to_keep, *changes.to_open])
 
 
-def close_all_script(layout: Layout) -> str:
-    """Returns a script that closes all ports that the deployment has opened. It needs the deployment's folder."""
-    return invocation(
-        "firewall/closeall",
-        RECORD=layout.ports_record,
-        COMMENT_HEX=layout.ports_comment.encode().hex(),
-        UNIT=layout.ports_unit,
-        UNIT_SCRIPT=layout.ports_script,
-    )
-
-
 async def _change(host: Host, layout: Layout, function: str, rules: Sequence[PortRule]) -> None:
     for zone in dict.fromkeys(rule.zone for rule in rules):
         script = invocation(

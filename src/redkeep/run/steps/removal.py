@@ -1,9 +1,8 @@
-"""Steps that remove nodes: stop them and keep their data, reset the Sentinels, and clean up the hosts."""
+"""Steps that remove nodes: stop them and keep their data, and clean up the hosts."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
 
@@ -17,25 +16,20 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.alerts import remove_alerts_script
-from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
-from redkeep.planning.hostfiles.repository import remove_unused_script
-from redkeep.planning.hostfiles.window import remove_window_script
-from redkeep.planning.takeover.ownprogram import copies_folder
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.uninstall import (
+    remove_copies_script,
+    remove_units_script,
+    remove_user_script,
+)
 from redkeep.run.backup import pass_on_owner
 from redkeep.run.context import Context
 from redkeep.run.replication.replicas import wait_for_node
-from redkeep.run.steps.firewall import close_all_script
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.waiting import Pending, wait_for
 
 #: Seconds to wait until a primary has deleted the keys that it migrated.
 _KEY_DELETION_TIMEOUT_S = 60.0
-#: Seconds to wait until a primary no longer lists a removed replica. If the replica's host lost power, the primary
-#: notices that only after ``repl-timeout``, which is 60 s.
-_REPLICA_GONE_TIMEOUT_S = 90.0
-#: Seconds for a Sentinel to rediscover the replicas and other Sentinels. Sentinels send a hello message every 2 s, and
-#: query the primary for its replicas every 10 s.
-_DISCOVERY_TIMEOUT_S = 90.0
 
 
 async def remove_node(context: Context, step: Step) -> None:
@@ -150,72 +144,9 @@ def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
     return invocation("removal/node", FOLDER=node.paths.folder, DATA=node.paths.data, ARCHIVE=archive)
 
 
-def remove_copies_script(layout: Layout) -> str:
-    return f"rm -rf {copies_folder(layout.name)}" if layout.user else "true"
-
-
-def remove_user_script(layout: Layout) -> str:
-    """Returns a script that removes the deployment's system user.
-
-    The user stays if data of removed nodes is still on the host, because a new user could get the same UID and read
-    that data. ``SHARED_USER`` always stays, because other deployments might use it.
-    """
-    if layout.user in ("", SHARED_USER):
-        return "true"
-    return f"ls -d {shlex.quote(layout.base)}.* >/dev/null 2>&1 || userdel {layout.user} 2>/dev/null || true"
-
-
 def _removed_data_folder(layout: Layout) -> str:
     """Returns the path of a new folder for the data of removed nodes."""
     return f"{layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}"
-
-
-async def reset_sentinel(context: Context, step: Step) -> None:
-    """Runs SENTINEL RESET, and waits until the Sentinel has rediscovered all nodes and can take part in a failover."""
-    node, name = context.desired.node(step.node), context.spec.name
-    removed = {n.announced for n in context.desired.leaving}
-    replica_count = len(context.desired.servers) - 1
-    other_sentinel_count = len(context.desired.sentinels) - 1
-
-    async def removed_replicas_gone() -> bool:
-        views = [await context.fleet.view(n) for n in context.desired.servers]
-        listed = {r.address for v in views if isinstance(v, NodeView) for r in v.replicas}
-        return not listed & removed
-
-    # a Sentinel that is reset too early would read the removed replicas from the primary again
-    if not await wait_for(
-        tr("the nodes to forget a removed node"),
-        removed_replicas_gone,
-        stalled_after=_REPLICA_GONE_TIMEOUT_S,
-        poll=1.0,
-    ):
-        raise EngineError(
-            tr("the primary still lists replicas that are gone"),
-            where=node.host,
-            next=tr("run {apply} again in a minute", apply=Run("apply")),
-        )
-    await context.fleet.call(node, "SENTINEL", "RESET", name)
-
-    async def rediscovered() -> bool:
-        entry = context.desired.sentinel_entries({node.name: await context.fleet.view(node)}).get(node.name)
-        if entry is None:
-            return False
-        listed = {*entry.replicas, *entry.sentinels}
-        found_all = len(entry.replicas) >= replica_count and len(entry.sentinels) >= other_sentinel_count
-        return found_all and not listed & removed
-
-    if not await wait_for(
-        tr("the nodes to find each other"), rediscovered, stalled_after=_DISCOVERY_TIMEOUT_S, poll=0.1
-    ):
-        raise EngineError(
-            tr("{node} was reset, but has not found all Sentinels and replicas again", node=node.name),
-            where=node.host,
-            next=tr(
-                "run {check} to see which nodes it cannot reach, then run {apply} again",
-                check=Run("check"),
-                apply=Run("apply"),
-            ),
-        )
 
 
 async def clean_host(context: Context, step: Step) -> None:
@@ -229,42 +160,3 @@ async def clean_host(context: Context, step: Step) -> None:
         remove_user_script(layout),
     ]
     await context.host(step.host).run("\n".join(script), timeout=120.0)
-
-
-def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the systemd units for backups, alerts, updates, kept copies and outdated servers.
-
-    The hold of the package's series goes with them, because only Redkeep would move it.
-    """
-    units = f"redkeep-{layout.name}-backup"
-    return (
-        f"systemctl disable -q --now {units}.timer 2>/dev/null; "
-        f"systemctl disable -q --now {units}-writes.timer 2>/dev/null; "
-        f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
-        f"{remove_window_script(layout)}; "
-        f"{remove_alerts_script(layout, systemd=True)}; "
-        f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
-        f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit} "
-        f"{layout.base}/window {layout.http_proxy} {layout.keep_timer_file} {layout.keep_service_file} "
-        f"{layout.series_hold} {layout.series_record} "
-        f"/etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
-    )
-
-
-def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequence[str] = ()) -> str:
-    """Returns a script that stops these units and removes the deployment's files outside its base folder."""
-    remove_units = invocation(
-        "removal/units",
-        UNITS=[*units, layout.firewall_unit],
-        FILES=[
-            *files,
-            layout.firewall_unit_file,
-            layout.firewall_drop_in,
-            layout.with_iptables.firewall_drop_in,
-            layout.firewall_as_loaded,
-            layout.logrotate,
-        ],
-        KERNEL_FILES=[layout.sysctl, layout.tmpfiles, layout.needrestart],
-    )
-    repository = f"rm -f {layout.repository_record}\n{remove_unused_script()}"
-    return f"{close_all_script(layout)}\n{remove_timers_script(layout)}\n{repository}\n{remove_units}"

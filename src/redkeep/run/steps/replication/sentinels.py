@@ -25,6 +25,12 @@ from redkeep.tasks import raise_first_error
 _EPOCH_MARGIN = 100
 #: Seconds to wait for new logins. A Sentinel connects again within one second.
 _LOGIN_SECONDS = 5.0
+#: Seconds to wait until a primary no longer lists a removed replica. If the replica's host lost power, the primary
+#: notices that only after ``repl-timeout``, which is 60 s.
+_REPLICA_GONE_TIMEOUT_S = 90.0
+#: Seconds for a Sentinel to rediscover the replicas and other Sentinels. Sentinels send a hello message every 2 s, and
+#: query the primary for its replicas every 10 s.
+_DISCOVERY_TIMEOUT_S = 90.0
 
 
 async def monitor(context: Context, step: Step) -> None:
@@ -212,3 +218,51 @@ async def restore_sentinel(context: Context, step: Step) -> None:
     await wait_for(
         tr("{node} to log in to the other nodes", node=node.name), logged_in, stalled_after=_LOGIN_SECONDS
     )
+
+
+async def reset_sentinel(context: Context, step: Step) -> None:
+    """Runs SENTINEL RESET, and waits until the Sentinel has rediscovered all nodes and can take part in a failover."""
+    node, name = context.desired.node(step.node), context.spec.name
+    removed = {n.announced for n in context.desired.leaving}
+    replica_count = len(context.desired.servers) - 1
+    other_sentinel_count = len(context.desired.sentinels) - 1
+
+    async def removed_replicas_gone() -> bool:
+        views = [await context.fleet.view(n) for n in context.desired.servers]
+        listed = {r.address for v in views if isinstance(v, NodeView) for r in v.replicas}
+        return not listed & removed
+
+    # a Sentinel that is reset too early would read the removed replicas from the primary again
+    if not await wait_for(
+        tr("the nodes to forget a removed node"),
+        removed_replicas_gone,
+        stalled_after=_REPLICA_GONE_TIMEOUT_S,
+        poll=1.0,
+    ):
+        raise EngineError(
+            tr("the primary still lists replicas that are gone"),
+            where=node.host,
+            next=tr("run {apply} again in a minute", apply=Run("apply")),
+        )
+    await context.fleet.call(node, "SENTINEL", "RESET", name)
+
+    async def rediscovered() -> bool:
+        entry = context.desired.sentinel_entries({node.name: await context.fleet.view(node)}).get(node.name)
+        if entry is None:
+            return False
+        listed = {*entry.replicas, *entry.sentinels}
+        found_all = len(entry.replicas) >= replica_count and len(entry.sentinels) >= other_sentinel_count
+        return found_all and not listed & removed
+
+    if not await wait_for(
+        tr("the nodes to find each other"), rediscovered, stalled_after=_DISCOVERY_TIMEOUT_S, poll=0.1
+    ):
+        raise EngineError(
+            tr("{node} was reset, but has not found all Sentinels and replicas again", node=node.name),
+            where=node.host,
+            next=tr(
+                "run {check} to see which nodes it cannot reach, then run {apply} again",
+                check=Run("check"),
+                apply=Run("apply"),
+            ),
+        )
