@@ -103,7 +103,7 @@ test-wheel: install
 	$(BIN)/uv venv --quiet --python $(BIN)/python build/wheel/venv
 	$(BIN)/uv pip install --refresh --python build/wheel/venv build/wheel/*.whl hypothesis pytest pytest-asyncio pytest-timeout
 	build/wheel/venv/bin/pytest -q tests/unit/hosts/test_sshconfig.py tests/live/hosts/test_ssh_host.py
-	$(BIN)/pytest -q tests/lab/test_installed_wheel.py
+	$(BIN)/pytest -q tests/lab/releases/test_installed_wheel.py
 
 # Random operations and faults on real servers: tests/histories/README.md
 MINUTES ?= 10

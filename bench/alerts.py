@@ -25,11 +25,12 @@ from typing import Any
 
 from redis.exceptions import OutOfMemoryError
 from tests.histories.resp import Login
-from tests.lab import Lab, ballast
-from tests.lab.alerted import BASE, Alerted, alerted
+from tests.lab import Lab
+from tests.lab.alerts.alerted import BASE, Alerted, alerted
+from tests.lab.alerts.test_host_alerts import WITH_HEARTBEAT
+from tests.lab.backup.test_backup_lab import BACKUP, CREDENTIALS, s3_server
 from tests.lab.site import unit
-from tests.lab.test_backup_lab import BACKUP, CREDENTIALS, s3_server
-from tests.lab.test_host_alerts import WITH_HEARTBEAT
+from tests.lab.workloads import ballast
 
 from redkeep.model.troubles import ALERTS, TROUBLES
 

@@ -34,7 +34,7 @@ from redis import Redis, RedisError
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from tests.lab import Lab
-from tests.lab.hardware import best_available
+from tests.lab.machines.hardware import best_available
 from tests.lab.site import NAME, Site
 
 HOSTS = ("a11", "a12", "a13")

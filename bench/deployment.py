@@ -19,8 +19,8 @@ from pathlib import Path
 
 import yaml
 from tests.lab import Lab
-from tests.lab.alerted import alerted
-from tests.lab.test_backup_lab import CREDENTIALS, s3_server
+from tests.lab.alerts.alerted import alerted
+from tests.lab.backup.test_backup_lab import CREDENTIALS, s3_server
 
 HOSTS = ("a11", "a12", "a13")
 COLUMNS = ("first apply, s", "sent, MB", "unchanged apply, s", "with Python's start", "status, s")

@@ -29,8 +29,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel
 from tests.lab import Lab
-from tests.lab.application import HOST, HostWriter, Sessions, one_address, write_file
 from tests.lab.site import Site
+from tests.lab.workloads.application import HOST, HostWriter, Sessions, one_address, write_file
 
 EVENTS = ("switchover", "crash", "hang", "power-cut", "partition", "replacement", "rotate")
 CLIENTS = ("Sentinel client", "one address", "PHP sessions")

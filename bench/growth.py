@@ -19,11 +19,11 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any
 
+from tests.live.endpoint.test_endpoint import READY
+from tests.live.growth.test_to_cluster import deployed, one_address
+from tests.live.growth.test_to_tls import application
 from tests.live.servers import available
 from tests.live.site import Site
-from tests.live.test_endpoint import READY
-from tests.live.test_to_cluster import deployed, one_address
-from tests.live.test_to_tls import application
 from tests.live.writer import Writer
 
 #: A change may pause writes for this multiple of a switchover's pause.

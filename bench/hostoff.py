@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from tests.lab import Lab
-from tests.lab.hostoff import MODES, servers
+from tests.lab.health.hostoff import MODES, servers
 from tests.lab.site import Site, eventually
 
 LIMIT = 1.5

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.killed import RoleChanges
-from tests.live.test_switchover import ENGINES, MODES, YES, Deployment
+from tests.live.failover.test_switchover import ENGINES, MODES, YES, Deployment
 
 #: Seconds to wait after the kill, before `redkeep apply` runs.
 WAIT_SECONDS = 45.0

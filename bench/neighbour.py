@@ -3,10 +3,10 @@
     python -m bench.neighbour share        on a kernel with cgroup v2, beside the same with only a nice value
     python -m bench.neighbour saturated    whether a backup and an alert arrive
 
-share: the host has a kernel of its own, and one processor (tests/lab/kernel.py). A unit with ``Delegate=yes`` switches the
-processor controller on, as Docker does. The share is what the neighbour loses, so it includes the server, its saving child,
-the other timers and sshd. That kernel is so slow that a fiftieth of it would need an hour for a backup. So the neighbour
-rests after each sample, and the samples cover the whole backup.
+share: the host has a kernel of its own, and one processor (tests/lab/machines/kernel.py). A unit with ``Delegate=yes``
+switches the processor controller on, as Docker does. The share is what the neighbour loses, so it includes the server,
+its saving child, the other timers and sshd. That kernel is so slow that a fiftieth of it would need an hour for a
+backup. So the neighbour rests after each sample, and the samples cover the whole backup.
 
 saturated: an ordinary lab host, all of whose services share one processor with two loops that never rest. It has no
 processor controller, so the backup's session gets a low weight as an autogroup (sched(7)).
@@ -24,8 +24,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.lab import Lab
-from tests.lab.alerted import ALERTS, BASE, Alerted, alerted
-from tests.lab.kernel import own_kernel
+from tests.lab.alerts.alerted import ALERTS, BASE, Alerted, alerted
+from tests.lab.machines.kernel import own_kernel
 from tests.lab.site import NAME, unit
 from tests.live.servers import until
 

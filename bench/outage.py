@@ -17,10 +17,11 @@ import time
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from tests.lab import Lab, windows
-from tests.lab.alerted import BASE, Alerted
-from tests.lab.repackaged import FIXED, PICKY, publish, revision
+from tests.lab import Lab
+from tests.lab.alerts.alerted import BASE, Alerted
+from tests.lab.images.repackaged import FIXED, PICKY, publish, revision
 from tests.lab.site import Site, eventually
+from tests.lab.window import windows
 
 HOST = "a11"
 #: Writes 5,000 strings of 200 bytes with a time to live, and 1,000 hashes of five fields.

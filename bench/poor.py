@@ -26,9 +26,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from tests.histories.resp import Login, address_of
-from tests.lab import Lab, ballast
-from tests.lab.alerted import ALERTS, alerted
-from tests.lab.test_backup_lab import CREDENTIALS, s3_server
+from tests.lab import Lab
+from tests.lab.alerts.alerted import ALERTS, alerted
+from tests.lab.backup.test_backup_lab import CREDENTIALS, s3_server
+from tests.lab.workloads import ballast
 from tests.releases.released import RELEASES, Released
 
 from redkeep.planning.network.traffic import MONTH_S

@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.lab import Lab
-from tests.lab.cgroups import lab_groups
+from tests.lab.backup.test_backup_lab import CREDENTIALS
+from tests.lab.machines.cgroups import lab_groups
 from tests.lab.site import NAME, Site
-from tests.lab.test_backup_lab import CREDENTIALS
 from tests.live.servers import downloaded
 from tests.releases.released import FORMAT_1, Released
 

@@ -23,7 +23,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from tests.live.servers import available, running
-from tests.live.test_size import fill_heavy_tail
+from tests.live.sizing.test_size import fill_heavy_tail
 
 from redkeep.keys.tempserver import Binary, TemporaryServer
 from redkeep.model.events import ignore

@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 from tests.lab import Lab
-from tests.lab.repackaged import FIXED, offer_flawed, outdated_processes, publish
+from tests.lab.images.repackaged import FIXED, offer_flawed, outdated_processes, publish
 from tests.lab.site import Site, eventually
 from tests.live.writer import Writer
 

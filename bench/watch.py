@@ -40,7 +40,7 @@ from redis.exceptions import RedisError
 from tests.lab.errors import LabUnavailable
 from tests.lab.lab import Lab
 from tests.lab.site import NAME, Site, eventually
-from tests.lab.watcher import Watcher
+from tests.lab.watch.watcher import Watcher
 from tests.live.receiver import Receiver
 from tests.live.servers import until as wait_until
 from tests.writing import tags

@@ -16,9 +16,10 @@ import time
 from pathlib import Path
 
 from bench.blackout import TAGS, Writers
-from tests.lab import Lab, windows
-from tests.lab.alerted import Alerted
-from tests.lab.repackaged import FIXED, outdated_processes
+from tests.lab import Lab
+from tests.lab.alerts.alerted import Alerted
+from tests.lab.images.repackaged import FIXED, outdated_processes
+from tests.lab.window import windows
 
 
 def measure(hosts: Alerted, mode: str, text: str, *, dnf: bool) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from tests.lab.stopwatch import Stopwatch
+from tests.lab.workloads.stopwatch import Stopwatch
 
 from . import judges
 from .catalogue import KINDS, in_lab, is_poor, pause

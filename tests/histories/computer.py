@@ -20,7 +20,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, Any
 
-from tests.lab.stopwatch import Stopwatch
+from tests.lab.workloads.stopwatch import Stopwatch
 from tests.preloaded import Process
 from tests.releases.libraries import SUFFIX, add_libraries
 

@@ -7,7 +7,8 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from tests.lab import ballast, reboots
+from tests.lab.restarts import reboots
+from tests.lab.workloads import ballast
 
 from . import judges
 from .catalogue import fault, in_lab, is_poor, with_backups, with_replicas

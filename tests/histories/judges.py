@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from tests.lab import Lab
-from tests.lab.stopwatch import Stopwatch
+from tests.lab.workloads.stopwatch import Stopwatch
 
 from .catalogue import is_poor
 from .ledger import Acknowledgement

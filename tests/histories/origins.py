@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from tests.lab import ballast
+from tests.lab.workloads import ballast
 
 from . import advice, ages, backups, judges
 from .alerts import Watch

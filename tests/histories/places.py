@@ -14,7 +14,7 @@ from typing import Any
 
 from tests import traces
 from tests.lab import CLIENT_ADDRESS, Lab
-from tests.lab.hardware import best_available
+from tests.lab.machines.hardware import best_available
 from tests.ports import free_block
 
 from .catalogue import Setup, is_poor

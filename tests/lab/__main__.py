@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import sys
 
+from tests.lab.images.bases import prepare
+from tests.lab.images.recipe import DEFAULT_DISTRIBUTION, DISTRIBUTIONS
+
 from . import Lab
-from .bases import prepare
-from .recipe import DEFAULT_DISTRIBUTION, DISTRIBUTIONS
 
 
 def main(arguments: list[str]) -> None:

@@ -11,8 +11,9 @@ from typing import Protocol
 
 import pytest
 
+from tests.lab.images.bases import is_prepared
+
 from . import DEFAULT_HOSTS, Lab, LabError, LabUnavailable, why_unavailable
-from .bases import is_prepared
 
 _HERE = Path(__file__).parent
 

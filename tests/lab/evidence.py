@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests import traces
-
-from .machine import Machine
+from tests.lab.machines.machine import Machine
 
 _FOLDERS = ("var/lib/redkeep*", "var/log/redis", "var/log/valkey")
 _JOURNAL = ("journalctl", "--no-pager", "--utc", "--output=short-precise", "--lines=5000")

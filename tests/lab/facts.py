@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from tests.lab.images.recipe import DEFAULT_DISTRIBUTION, DISTRIBUTIONS
+
 from .errors import LabError
-from .recipe import DEFAULT_DISTRIBUTION, DISTRIBUTIONS
 
 Cloud = Literal["a", "b"]
 

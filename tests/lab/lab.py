@@ -24,23 +24,23 @@ from types import TracebackType
 from typing import Any, Literal, Self
 
 from tests import traces
+from tests.lab.images.bases import image_of, prepare, served_to
+from tests.lab.images.makers import Makers
+from tests.lab.images.ubuntu import Ubuntu
+from tests.lab.machines.clock import set_clock
+from tests.lab.machines.faults import DiskFaults, NetworkFaults
+from tests.lab.machines.machine import Machine
+from tests.lab.machines.namespaces import call_in_network, network, network_path, within_lab, within_network
+from tests.lab.machines.network import Network
+from tests.lab.machines.setup import Setup
+from tests.lab.machines.ssh import Ssh
+from tests.lab.machines.tenants import Tenants
 
-from . import cgroups, hardware, keeper
-from .bases import image_of, prepare, served_to
-from .clock import set_clock
 from .errors import LabError, LabUnavailable
 from .evidence import save_host
 from .facts import CLIENT, DEFAULT_HOSTS, INTERNET, PACKAGE_SERVER, ROUTERS, Host, hosts_of
-from .faults import DiskFaults, NetworkFaults
-from .machine import Machine
-from .makers import Makers
-from .namespaces import call_in_network, network, network_path, within_lab, within_network
-from .network import Network
+from .machines import cgroups, hardware, keeper
 from .requirements import why_unavailable
-from .setup import Setup
-from .ssh import Ssh
-from .tenants import Tenants
-from .ubuntu import Ubuntu
 
 _PREFIX = "redkeep-lab-"
 _POOR_MBIT, _POOR_ROUND_TRIP_MS = 2, 30
@@ -338,7 +338,7 @@ class Lab:
 
     @property
     def keeper_pid(self) -> int:
-        """PID of the keeper: the process that holds the lab's namespaces (see keeper.py)."""
+        """PID of the keeper: the process that holds the lab's namespaces (see machines/keeper.py)."""
         return self._keeper.pid
 
     def _savers(self) -> list[traces.Saver]:

@@ -9,8 +9,8 @@ from functools import cache
 from pathlib import Path
 
 from tests import kernel
+from tests.lab.machines.cgroups import lab_groups
 
-from .cgroups import lab_groups
 from .errors import LabError, LabUnavailable, output_of
 
 _TOOLS = (

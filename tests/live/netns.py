@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.namespaces import call_in_network
+from tests.lab.machines.namespaces import call_in_network
 
 #: Addresses from a range reserved for documentation, on the namespace's loopback interface.
 PUBLIC, ALSO_PUBLIC = "203.0.113.11", "203.0.113.12"

@@ -6,7 +6,7 @@ import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-#: The bundled server has a fix, and this message comes at any time. ``tests/lab/test_update.py`` tests it.
+#: The bundled server has a fix, and this message comes at any time. ``tests/lab/updates/test_update.py`` tests it.
 NEW_FIX = ": A fix is available"
 
 

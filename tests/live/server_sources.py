@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.mirror import debian_mirror, proxy_environment
+from tests.lab.images.mirror import debian_mirror, proxy_environment
 
 
 def cache_folder() -> Path:

@@ -35,7 +35,7 @@ from redis.retry import Retry
 from redkeep.install import condaforge
 from redkeep.model.engine.versions import Engine
 from tests import traces
-from tests.lab.namespaces import call_in_network
+from tests.lab.machines.namespaces import call_in_network
 from tests.ports import free_block
 
 

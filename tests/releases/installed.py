@@ -11,7 +11,7 @@ from typing import Literal
 
 from tests.cli import Redkeep
 from tests.conftest import ROOT
-from tests.live.test_wheel import UV, build_wheel
+from tests.live.releases.test_wheel import UV, build_wheel
 
 from .released import Released
 

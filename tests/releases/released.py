@@ -18,7 +18,7 @@ import pytest
 from tests import traces
 from tests.cli import CliResult, Redkeep
 from tests.conftest import ROOT
-from tests.lab.namespaces import call_in_network
+from tests.lab.machines.namespaces import call_in_network
 from tests.live.server_sources import cache_folder
 from tests.releases.libraries import SUFFIX, add_libraries
 

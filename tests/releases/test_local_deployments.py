@@ -1,6 +1,6 @@
 """A released commit deploys on this computer, and today's code operates that deployment.
 
-``tests/lab/test_released_deployments.py`` does the same over SSH. ``test_stored_formats.py`` needs no git.
+``tests/lab/releases/test_released_deployments.py`` does the same over SSH. ``test_stored_formats.py`` needs no git.
 """
 
 from __future__ import annotations

@@ -476,7 +476,7 @@ def test_text_report_fits_80_columns_and_has_no_secrets(infected: Path, tmp_path
 
 def test_clean_debian_has_no_findings(tmp_path: Path) -> None:
     """Uses the lab's base images, if they are built."""
-    from tests.lab.bases import base_of, is_prepared
+    from tests.lab.images.bases import base_of, is_prepared
 
     built = [name for name in ("bookworm", "trixie", "forky") if is_prepared([name])]
     if os.geteuid() != 0 or not built:

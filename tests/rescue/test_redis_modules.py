@@ -3,8 +3,8 @@
 import pytest
 
 from tests.cli import Redkeep
+from tests.live.engine.test_modules import MODULE_ID
 from tests.live.servers import available, running
-from tests.live.test_modules import MODULE_ID
 
 from .test_redis_hostile import _encoded_module_id
 

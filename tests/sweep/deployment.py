@@ -23,7 +23,7 @@ from tests.histories.routing import Access
 from tests.histories.setups import File
 from tests.histories.world import Node
 from tests.lab import why_unavailable
-from tests.lab.namespaces import SMALL_TCP_TABLES, network
+from tests.lab.machines.namespaces import SMALL_TCP_TABLES, network
 from tests.preloaded import Process
 
 from . import poor

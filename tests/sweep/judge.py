@@ -16,7 +16,7 @@ from tests.histories.computer import REFUSED, Result
 from tests.histories.resp import Refused, info
 from tests.histories.setups import File
 from tests.histories.verdicts import Violation
-from tests.lab.stopwatch import Stopwatch
+from tests.lab.workloads.stopwatch import Stopwatch
 from tests.preloaded import Process
 
 from . import picture

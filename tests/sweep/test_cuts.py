@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.histories.judges import within
+from tests.lab.backup.test_backup_lab import CREDENTIALS, s3_server
 from tests.lab.conftest import fresh_lab  # noqa: F401
 from tests.lab.site import Site, eventually, unit
-from tests.lab.test_backup_lab import CREDENTIALS, s3_server
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 pytestmark += [pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")]

@@ -15,7 +15,7 @@ from tests.histories.ledger import Ledger
 from tests.histories.resp import Address, Connection, ask
 from tests.histories.routing import Access, Router
 from tests.histories.writes import tag_of
-from tests.lab import ballast
+from tests.lab.workloads import ballast
 
 from .deployment import Deployment, Fault
 

@@ -1,6 +1,6 @@
 """A deployment for tables of cases. It records what steps send to servers and hosts, and never waits.
 
-A row has a mode with a situation (``planning/test_promotions.py``), a list of changes, and the expected effects.
+A row has a mode with a situation (``failover/test_promotions.py``), a list of changes, and the expected effects.
 Servers are 0, 1, 2, ..., the Sentinels on their hosts s0, s1, s2, and ``@1`` is the address of server 1.
 """
 
@@ -13,7 +13,7 @@ from functools import cache
 from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock
 
-from tests.unit.planning.test_promotions import situation
+from tests.unit.failover.test_promotions import situation
 
 from redkeep.errors import NodeUnreachable, RedkeepError
 from redkeep.model.datafiles.datadisk import DataPlace

@@ -13,9 +13,9 @@ from tests.live.backup.test_backup import deployment_folder, run_backup_script
 from tests.live.backup.test_forks import balance_at
 from tests.live.backup.test_restore_files import deployed
 from tests.live.everykind.engines import DEBIAN, VALKEY, Build, this_second, upload_writes
+from tests.live.failover.test_recovery import Power, info
 from tests.live.servers import until
 from tests.live.site import Site
-from tests.live.test_recovery import Power, info
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.live.backup.test_restore_files import deployed
 from tests.live.everykind.engines import DEBIAN, VALKEY, this_second, upload_writes
+from tests.live.failover.test_recovery import Power
 from tests.live.servers import until
-from tests.live.test_recovery import Power
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
+from tests.live.edits.test_edits import deployed
 from tests.live.servers import until
-from tests.live.test_edits import deployed
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

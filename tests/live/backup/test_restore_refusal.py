@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.live.accounts.test_accounts import login, password_of
 from tests.live.backup.test_restore_files import deployed
 from tests.live.everykind.engines import DEBIAN, REDIS_6_2, VALKEY
 from tests.live.servers import until
-from tests.live.test_accounts import login, password_of
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 ACCOUNTS = 'accounts: {shop: {keys: ["shop:*"]}, reports: {read_only: true}, former: {enabled: false}}\n'

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.cli import CliResult, Redkeep
-from tests.lab.namespaces import call_in_network
+from tests.lab.machines.namespaces import call_in_network
 from tests.live.netns import FAR, NEAR, PUBLIC, in_public_network, needs_network, neighbour
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.sshd import Sshd, keygen

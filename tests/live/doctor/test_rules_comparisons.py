@@ -10,9 +10,9 @@ from tests.live.deployments import clustered, one_sentinel, replicated
 from tests.live.doctor.diagnosis import doctor, meanwhile
 from tests.live.doctor.fixes import run_fix
 from tests.live.doctor.workloads import connections, fill, repeating
+from tests.live.growth.test_to_cluster import deployed
 from tests.live.servers import running, until
 from tests.live.site import Site
-from tests.live.test_to_cluster import deployed
 
 pytestmark = pytest.mark.live
 

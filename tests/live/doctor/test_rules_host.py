@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.keeper import pidfd_open
+from tests.lab.machines.keeper import pidfd_open
 from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.servers import Binary, Server, available, downloaded, free_port, running, until

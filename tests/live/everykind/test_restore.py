@@ -23,8 +23,8 @@ from tests.live.everykind.engines import (
     this_second,
     upload_writes,
 )
+from tests.live.kept.test_kept import keep
 from tests.live.site import Site
-from tests.live.test_kept import keep
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

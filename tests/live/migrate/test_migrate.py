@@ -18,10 +18,10 @@ from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.exceptions import ResponseError
 
 from redkeep.model.engine.versions import Engine, Version
+from tests.live.failover.test_recovery import Power
 from tests.live.server_sources import redis_5
 from tests.live.servers import Binary, Server, available, downloaded, running, until
 from tests.live.site import Site, StoredRequests
-from tests.live.test_recovery import Power
 from tests.live.writer import Writer
 from tests.pairing import paired
 

@@ -14,10 +14,10 @@ from redis import Redis, ResponseError
 from redkeep.model.engine.versions import Engine, Version
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.pki import Pki
+from tests.live.accounts.test_tls_live import settings, with_tls_clients
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.servers import Binary, available, downloaded, running, until
 from tests.live.site import Site
-from tests.live.test_tls_live import settings, with_tls_clients
 from tests.live.writer import Writer, WriteTarget, connect
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]

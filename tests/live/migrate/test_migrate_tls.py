@@ -8,9 +8,9 @@ import pytest
 
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.pki import Pki
+from tests.live.accounts.test_tls_live import settings, with_tls_clients
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
-from tests.live.test_tls_live import settings, with_tls_clients
 from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]

@@ -6,12 +6,12 @@ import shutil
 import pytest
 from redis import ResponseError
 
+from tests.live.failover.test_recovery import Power, info
+from tests.live.kept.test_kept import keep
 from tests.live.migrate.test_guards import OLD, attempt, fill
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import available, running, until
 from tests.live.site import Site, StoredRequests
-from tests.live.test_kept import keep
-from tests.live.test_recovery import Power, info
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

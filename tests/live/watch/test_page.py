@@ -1,4 +1,4 @@
-"""The page of ``redkeep watch`` in Chromium. tests/lab/test_watch_page.py has a deployment of Redkeep."""
+"""The page of ``redkeep watch`` in Chromium. tests/lab/watch/test_watch_page.py has a deployment of Redkeep."""
 
 from __future__ import annotations
 

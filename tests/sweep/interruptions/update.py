@@ -1,6 +1,6 @@
 """``update`` from a flawed package to a fixed one. The application writes all the time."""
 
-from tests.lab.repackaged import FIXED, FLAWED, offer_flawed, outdated_processes, publish, revision
+from tests.lab.images.repackaged import FIXED, FLAWED, offer_flawed, outdated_processes, publish, revision
 from tests.sweep.deployment import Fault
 
 from .scene import FIRST_WRITES, Scene

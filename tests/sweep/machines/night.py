@@ -18,8 +18,9 @@ from tests.histories.resp import address_of
 from tests.histories.routing import Access
 from tests.histories.setups import ENGINES
 from tests.histories.verdicts import Violation
-from tests.lab import Lab, ballast
-from tests.lab.stopwatch import Stopwatch
+from tests.lab import Lab
+from tests.lab.workloads import ballast
+from tests.lab.workloads.stopwatch import Stopwatch
 from tests.sweep import poor
 
 from .application import TAGS, Application, Write, key

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.unit.alerts.test_ledger import A_OFF, Host
-from tests.unit.model.test_pause import file_with, unix
+from tests.unit.window.test_pause import file_with, unix
 
 from redkeep.alerts.ledger import Ledger
 from redkeep.planning.health.alertstatus import AlertStatus, pause_notes

@@ -3,7 +3,7 @@
 from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock
 
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 
 from redkeep.errors import HostError
 from redkeep.model.doctor.checkup import BackupTimes

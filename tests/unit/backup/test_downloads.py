@@ -4,7 +4,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace as Stub
 
 import pytest
-from tests.unit.hostscripts.gateworld import NOW, SET, table
+from tests.unit.gate.gateworld import NOW, SET, table
 
 from redkeep.backup import download
 from redkeep.backup.backups import Chain

@@ -6,7 +6,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 
 from redkeep.backup.restore.fill import keys, loading, sources
 from redkeep.backup.restore.request import RestoreOptions

@@ -4,9 +4,9 @@ from contextlib import nullcontext
 from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
 
+from tests.unit.backup.test_restore_next import FILLED, STAGES
 from tests.unit.backup.test_restore_steps import GOOD
-from tests.unit.hostscripts.gateworld import table
-from tests.unit.planning.test_restore_next import FILLED, STAGES
+from tests.unit.gate.gateworld import table
 from tests.unit.world import World, reply
 
 from redkeep.backup.restore import closing, finish, steps

@@ -5,7 +5,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.world import World, facts, view
 
 from redkeep.backup import absenthosts

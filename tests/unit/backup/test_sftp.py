@@ -1,4 +1,4 @@
-"""The decisions about an SFTP store. tests/lab/test_sftp_store.py has the real logins."""
+"""The decisions about an SFTP store. tests/lab/backup/test_sftp_store.py has the real logins."""
 
 from types import SimpleNamespace
 

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from tests.unit.backup.test_chains import stored_chain
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 
 from redkeep.backup import refill, snapshotsources
 from redkeep.backup.chains import parse_chains

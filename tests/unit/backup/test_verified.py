@@ -5,7 +5,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
 
 from tests.unit.backup.test_choices import snapshot
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 
 from redkeep.backup import create
 from redkeep.backup.backups import complete_backups

@@ -1,6 +1,6 @@
 """The code of each benchmark in bench/ loads, and what it imports exists.
 
-Most benchmarks need minutes or whole hosts, so tests/live/test_benchmarks.py runs only the quick ones.
+Most benchmarks need minutes or whole hosts, so tests/live/bench/test_benchmarks.py runs only the quick ones.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.unit.planning.simulate import desired_of, observe
-from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_UP
+from tests.unit.replication.test_replication import WITH_SENTINELS, WITH_SENTINELS_UP
 
 from redkeep.cli.commands.apply import _text
 from redkeep.cli.terminal import event_line

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.unit.containers import BITNAMI, OFFICIAL, container, with_files
+from tests.unit.containers.ownercontainer import BITNAMI, OFFICIAL, container, with_files
 from tests.unit.doctor.test_rules import checkup, node
 
 from redkeep.doctor.rulehelpers.containerfixes import lasting_change, where_data_is_lost

@@ -27,7 +27,7 @@ ALWAYS_FOUND = "version-end-of-life"
 
 @cache
 def covered() -> set[str]:
-    paths = [*(TESTS / "live").rglob("test_*.py"), *(TESTS / "lab").glob("test_*.py")]
+    paths = [*(TESTS / "live").rglob("test_*.py"), *(TESTS / "lab").rglob("test_*.py")]
     return covered_by(path.read_text() for path in paths)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.unit.doctor.test_rules import checkup, node
-from tests.unit.planning.test_survival import spec_of
+from tests.unit.failover.test_survival import spec_of
 
 from redkeep.cli.checkreport import _verdict
 from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason

@@ -1,4 +1,4 @@
-"""Start failures that cannot occur on Debian. tests/lab/test_start_failed.py covers the others."""
+"""Start failures that cannot occur on Debian. tests/lab/doctor/test_start_failed.py covers the others."""
 
 from __future__ import annotations
 

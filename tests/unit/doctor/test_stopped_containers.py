@@ -1,7 +1,7 @@
 """Which stopped containers count as servers, and the advice for their failed starts."""
 
 import pytest
-from tests.unit.containers import BITNAMI, COMPOSE, OFFICIAL, inspected, with_files
+from tests.unit.containers.ownercontainer import BITNAMI, COMPOSE, OFFICIAL, inspected, with_files
 
 from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.hosts.containers.stopped import log_with_settings, parse

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.unit.planning.test_survival import sentinel, server, spec_of
+from tests.unit.failover.test_survival import sentinel, server, spec_of
 
 from redkeep.drill.targeting import parse_groups
 from redkeep.errors import UsageError

@@ -3,8 +3,8 @@
 import shlex
 
 from tests.bash import call
-from tests.unit.hostscripts.gateworld import NOW, ONE, OWN, SENTINELS, TWO
-from tests.unit.hostscripts.keepworld import write
+from tests.unit.gate.gateworld import NOW, ONE, OWN, SENTINELS, TWO
+from tests.unit.kept.keepworld import write
 
 #: A reply is the file ADDRESS-COMMAND-WORD or ADDRESS-COMMAND. A command that changes something is printed, and brings
 #: the files of the folder after-COMMAND. A wait lasts a second, and the row ends after LIMIT seconds.

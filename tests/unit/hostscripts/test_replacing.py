@@ -4,8 +4,8 @@ import re
 import shlex
 import subprocess
 
-from tests.unit.hostscripts.gateworld import table
-from tests.unit.hostscripts.keepworld import contents, write
+from tests.unit.gate.gateworld import table
+from tests.unit.kept.keepworld import contents, write
 
 from redkeep.hostscripts import script
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace as Fake
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.unit.hosts.test_keptcopies import RECORD, facts, keep
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
+from tests.unit.kept.test_keptcopies import RECORD, facts, keep
 
 from redkeep.cli import keptreport
 from redkeep.errors import HostUnreachable, RefusedError, UsageError

@@ -4,7 +4,7 @@ from dataclasses import replace
 from types import SimpleNamespace as Fake
 from unittest.mock import AsyncMock, Mock
 
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.kept.test_kept_guards import opened, outcome
 
 from redkeep.errors import EngineError, RefusedError

@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.window.conftest import played
 from tests.unit.window.host import BOOT_S, FIX, OLD
 from tests.unit.window.servers import START_S, SYNC_S

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.window.host import FIX, OLD
 
 from redkeep.model.state.lockholder import LockHolder

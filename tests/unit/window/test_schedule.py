@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.window.clock import OPENS
 from tests.unit.window.host import FIX, OLD
 from tests.unit.window.world import DAY

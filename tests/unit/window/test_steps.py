@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace as Stub
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.window.host import FIX, OLD
 
 from redkeep.planning.hostfiles.layout import Layout

@@ -5,10 +5,10 @@ from datetime import date
 from types import SimpleNamespace as Stub
 
 import pytest
-from tests.unit.hostscripts.gateworld import table
-from tests.unit.planning.test_window import ENGINE, healthy
+from tests.unit.gate.gateworld import table
 from tests.unit.window.clock import OPENS
 from tests.unit.window.host import FIX, OLD
+from tests.unit.window.test_decisions import ENGINE, healthy
 
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load

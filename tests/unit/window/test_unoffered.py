@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.unit.hostscripts.gateworld import table
+from tests.unit.gate.gateworld import table
 from tests.unit.window.host import FIX
 
 from redkeep.install import releases

@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- the series of this host's package
-# planning/updates/series.py has the same rule for `redkeep status`. tests/unit/test_series_change.py runs both.
+# planning/updates/series.py has the same rule for `redkeep status`. tests/unit/updates/test_series_change.py runs both.
 
 PACKAGED=/usr/bin
 

@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- the bytes that a server must not load
-# keys/datafiles/gaps.py has the same rules, and gives their reasons. tests/unit/hostscripts/test_gaps.py runs both.
+# keys/datafiles/gaps.py has the same rules, and gives their reasons. tests/unit/datafiles/test_gaps.py runs both.
 #include aof/layout.sh
 #include keep/copy.sh
 

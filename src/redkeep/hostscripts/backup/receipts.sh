@@ -28,7 +28,7 @@ own_records() {
 
 # complete_ids FILE: IDs of backups that cover every slot exactly once. An isolated former primary can add a duplicate.
 # Snapshots of lost hosts and of their replacements (another "installation") do not add up. The same rule is
-# complete_backups in backup/backups.py; tests/unit/hostscripts/test_backup_functions.py runs both.
+# complete_backups in backup/backups.py; tests/unit/backup/test_backup_functions.py runs both.
 complete_ids() {
     awk "$JSON_VALUE"'{
         slots = value("slots")

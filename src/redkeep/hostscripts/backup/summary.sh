@@ -2,7 +2,7 @@
 
 # Prints a Lua script that measures every key, and returns one line of JSON (backup/summaries.py reads it): the sums for
 # each shape of names, and the largest keys. No value is read. Names are percent-encoded.
-# signature and shape_of follow model/keys/patterns.py; tests/live/test_keys_command.py compares the results.
+# signature and shape_of follow model/keys/patterns.py; tests/live/keys/test_keys_command.py compares the results.
 summary_script() {
     cat <<'LUA'
 local known, words, known_count, cache, cached, rows, largest, databases = {}, {}, 0, {}, 0, {}, {}, {}

@@ -6,7 +6,7 @@
 # 2. The other server becomes the primary, and this node copies its data.
 # 3. The other server is fenced again.
 # 4. When this node has every byte, it becomes the primary, and the other server its replica.
-# tests/unit/planning/test_role_change_model.py checks this.
+# tests/unit/failover/test_role_change_model.py checks this.
 take_back() {
     local me=127.0.0.1,$PORT other own_info other_info fenced=''
     exec 4<gate.returns

@@ -35,7 +35,7 @@ was_promoted() {
 # candidate (switchover/main.sh and run/steps/failover/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
 # promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
-# tests/unit/planning/test_role_change_model.py checks this.
+# tests/unit/failover/test_role_change_model.py checks this.
 wait_for_switchover() {
     local info i others restored_at='' saw_failover=false alone_since=$SECONDS
     while :; do

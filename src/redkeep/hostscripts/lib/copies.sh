@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- which of two copies of a shard is newer
-# model/copies/comparison.py has the same rules with their reasons, and both pass the cases of tests/unit/test_copies.py.
+# model/copies/comparison.py has the same rules with their reasons, and both pass the cases of tests/unit/copies/test_copies.py.
 # A COPY is these words, with "-" for what is unknown:
 #   KEYS HISTORY PARENT FORK OFFSET STRETCH COMPLETE_AGE LAST_AGE WAIT_LEFT CLOCK OFFSET+BYTES...
 # Only a restarted replica costs a query or a process, so the choice among linked replicas takes no time.

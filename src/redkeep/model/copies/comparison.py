@@ -1,5 +1,5 @@
 """Which of two copies of a shard is newer. ``hostscripts/lib/copies.sh`` has the same rules, and both pass the cases of
-``tests/unit/test_copies.py``.
+``tests/unit/copies/test_copies.py``.
 
 A server that has loaded an append-only file reports no position in the replication stream. So its gate describes the
 files (``hostscripts/gate/position.sh``), and shows that description as the name of a connection to the server.

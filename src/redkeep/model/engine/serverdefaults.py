@@ -1,7 +1,7 @@
 """The settings of a server that is started without a configuration, for each series of Redis and Valkey.
 
 ``serverdefaults.json`` maps setting -> value -> the series that have this default. It holds the servers' replies to
-``CONFIG GET *``; ``python -m tests.live.test_server_defaults PROGRAM...`` adds or renews series.
+``CONFIG GET *``; ``python -m tests.live.engine.test_server_defaults PROGRAM...`` adds or renews series.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ A name becomes a pattern in three steps:
 2. ``Shapes.of`` folds the other words with digits, and limits the number of different words at each place of a name.
 3. ``patterns_of`` sees all shapes with their sizes, and folds the words that turn out to be IDs, such as user names.
 
-hostscripts/backup/summary.sh has the first two steps in Lua. tests/live/test_keys_command.py compares the results.
+hostscripts/backup/summary.sh has the first two steps in Lua. tests/live/keys/test_keys_command.py compares the results.
 """
 
 from __future__ import annotations

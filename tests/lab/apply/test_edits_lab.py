@@ -1,0 +1,97 @@
+"""Typical right and wrong edits, each there and back, over SSH and under systemd, while an application writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.lab.site import Site
+from tests.writing import access_of, writing
+
+pytestmark = [pytest.mark.timeout(1800)]
+HOSTS = ("a11", "a12", "a13")
+ACCOUNT = "persistence: rdb+aof\naccounts: {shop: {}}\n"
+
+#: Edit -> the exit status and a word of the error.
+WRONG = {
+    "settings: {min-replicas-to-write: 5}": (4, "would stop all writes"),
+    "settings: {maxclients: 3}": (4, "would lock out"),
+    "maxmemory: 2MiB\neviction: allkeys-lru": (4, "empty server"),
+    "settings: {hz: many}": (1, "settings.hz"),
+    ACCOUNT + 'application: {deny: ["@hash"]}': (4, "would lose writes"),
+    "backup: {to: /var/backups/redis}": (1, "own disk"),
+    "allow_from: [192.0.2.9]": (4, "198.51.100.200"),
+    "maxmemory: 5MiB\neviction: volatile-lru": (1, "taken back"),
+}
+RIGHT = (
+    "data_dir: /srv/redis\nsettings: {databases: 32}",
+    "settings: {client-output-buffer-limit: pubsub 1gb 1gb 9}",
+    "persistence: aof",
+    'persistence: rdb+aof\napplication: {deny: ["@hash"]}',
+    "maxmemory: 1GiB\nallow_from: [198.51.100.200]",
+)
+
+
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+def test_edits_there_and_back_lose_no_write(fresh_lab, tmp_path, mode):
+    lab = fresh_lab(HOSTS)
+    site = Site.at(lab, tmp_path)
+    base = f"mode: {mode}\nengine: {{source: bundled}}\nclients: public\ntls: false\naccept_risk: true\n"
+    site.write(base)
+    site.apply()
+    wrong = WRONG | ({"settings: {databases: 2}": (4, "database 5")} if mode == "sentinel" else {})
+    with lab.inside("cli"):
+        admins = [site.admin(n["name"]) for n in site.status()["nodes"] if n["role"] != "sentinel"]
+        client = site.client()
+        for number in range(120):
+            client.set(f"large:{number}", "x" * 200_000)
+        with client.pipeline(transaction=False) as small:  # so many that evicting them seems to make room
+            for number in range(5000):
+                small.set(f"small:{number}", 1, ex=3600)
+            small.execute()
+        if mode == "sentinel":
+            client.move("large:0", 5)
+
+    def settings():
+        with lab.inside("cli"):
+            return [admin.config_get("*") | {"replicaof": "", "slaveof": ""} for admin in admins]
+
+    start, access = settings(), access_of(site.run)
+    for text in (*wrong, *RIGHT):
+        with writing(access, streams=3, interval=0.1, call=lab.call) as load:
+            site.write(base + text)
+            if text in wrong:
+                site.run("apply", "--yes", "--json").error(*wrong[text])
+                assert settings() == start, text
+            else:
+                print(site.run("plan").ok().stdout)
+                site.apply("--applications-ready")
+            site.write(base)
+            assert (site.apply()["steps"] == []) == (text in wrong), text
+        print(f"longest pause {load.longest_gap:.1f} s of {load.acknowledged} writes: {text!r}")
+        assert "volatile-lru" in text or load.lost() == 0, text  # the keys of the load have an expiry
+        assert settings() == start, text
+    assert site.status()["state"] == "ok"
+
+
+def test_a_server_that_the_sandbox_stops_gets_its_program_back(fresh_lab, tmp_path):
+    lab = fresh_lab(dict.fromkeys(HOSTS[:2], "bookworm"), layers=["redis"])
+    site = Site.at(lab, tmp_path)
+    for host in HOSTS[:2]:
+        lab.exec(host, "systemctl disable --now redis-server redis-sentinel", check=False)
+    lab.exec("a11", "cp -L /usr/bin/redis-server /opt/ && cp -L /usr/bin/redis-server /home/")
+    text = "mode: standalone\nengine: {{source: binary, path: {}/redis-server}}\n".format
+    site.write(text("/opt"), only=["a11"])
+    site.apply()
+    site.run("cli", "set", "kept", "yes").ok()
+
+    site.write(text("/home"), only=["a11"])  # ProtectHome hides it from the unit
+    site.run("apply", "--yes", "--json").error(1, "taken back", "redkeep.yaml:3: engine")
+    assert "yes" in site.run("cli", "get", "kept").ok().stdout
+
+    site.write(text("/opt") + "replicas: 1")
+    plan = site.run("plan")
+    assert (plan.status, "a11 has it" in plan.text) == (1, True), plan.transcript
+    site.run("apply", "--json").error(1, "no server program at /opt/redis-server")
+    site.write(text("/opt"), only=["a11"])
+    site.apply()
+    assert site.status()["state"] == "ok"

@@ -1,0 +1,115 @@
+"""What Redkeep reads from a container's command, variables and files."""
+
+import pytest
+from tests.unit.containers.ownercontainer import BITNAMI, OFFICIAL, container, with_files
+
+from redkeep.hosts.containers.logins import container_logins, server_options
+from redkeep.hosts.containers.settings import start_settings
+from redkeep.model.containers.container import ContainerAddress, ContainerName, behind
+from redkeep.model.topology import Address
+
+CONF = "/usr/local/etc/redis/redis.conf"
+LOGINS = {
+    "option": (f"{OFFICIAL} redis-server --save 20 1 --requirepass right", {}, {}),
+    "only options": (f"{OFFICIAL} --appendonly yes --requirepass right", {}, {}),
+    "option and value as one word": (f"{OFFICIAL} redis-server '--requirepass right'", {}, {}),
+    "shell": (f"{OFFICIAL} sh -c 'exec redis-server --requirepass \"$PW\"'", {"env": ["PW=right"]}, {}),
+    "shell with a default": (f"{OFFICIAL} sh -c 'redis-server --requirepass ${{PW:-right}}'", {}, {}),
+    "secret": (
+        f"{OFFICIAL} sh -c 'redis-server --requirepass \"$(cat /run/secrets/pw)\"'",
+        {},
+        {"/run/secrets/pw": "right\n"},
+    ),
+    "secret in a variable of the script": (
+        f"{OFFICIAL} sh -c 'PW=$(cat /run/secrets/pw) && redis-server --requirepass $PW'",
+        {},
+        {"/run/secrets/pw": "right\n"},
+    ),
+    "secret whose path is a variable": (
+        f"{OFFICIAL} sh -c 'redis-server --requirepass \"$(cat $PW_FILE)\"'",
+        {"env": ["PW_FILE=/run/secrets/pw"]},
+        {"/run/secrets/pw": "right\n"},
+    ),
+    "file": (f"{OFFICIAL} redis-server {CONF}", {}, {CONF: '# requirepass no\nrequirepass old\nrequirepass "right"'}),
+    "option before file": (f"{OFFICIAL} {CONF} --requirepass right", {}, {CONF: "requirepass old"}),
+    "include": (f"{OFFICIAL} {CONF}", {}, {CONF: "include /a.conf", "/a.conf": "requirepass right"}),
+    "aclfile": (
+        f"{OFFICIAL} redis-server --aclfile /users.acl",
+        {},
+        {"/users.acl": "user app on >other ~app:* +get\nuser default on >right ~* +@all"},
+    ),
+    "user option": (f"{OFFICIAL} redis-server --user default on >right ~* +@all", {}, {}),
+    "bitnami": (BITNAMI, {"image": "bitnami/redis:7.2", "env": ["REDIS_PASSWORD=right"]}, {}),
+    "bitnami secret": (
+        BITNAMI,
+        {"image": "bitnamilegacy/redis", "env": ["REDIS_PASSWORD_FILE=/run/secrets/pw"]},
+        {"/run/secrets/pw": "right"},
+    ),
+    "bitnami replica": (
+        BITNAMI,
+        {"image": "bitnami/redis", "env": ["REDIS_MASTER_PASSWORD=other", "REDIS_PASSWORD=right"]},
+        {"/opt/bitnami/redis/etc/redis.conf": "requirepass right"},
+    ),
+    "stack": ("/entrypoint.sh", {"image": "redis/redis-stack", "env": ["REDIS_ARGS=--requirepass right"]}, {}),
+    "stack file": ("/entrypoint.sh", {"image": "redis/redis-stack-server"}, {"/redis-stack.conf": "requirepass right"}),
+    "valkey": (
+        f"{OFFICIAL} valkey-server",
+        {"image": "valkey/valkey:8", "env": ["VALKEY_EXTRA_FLAGS=--requirepass right"]},
+        {},
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("command", "more", "files"), LOGINS.values(), ids=LOGINS)
+def test_the_likeliest_login_is_the_right_one(monkeypatch, command, more, files):
+    assert with_files(monkeypatch, files, container_logins, container(command, **more))[0] == (
+        "default",
+        "right",
+    )
+
+
+def test_an_administrator_is_found_if_default_is_off(monkeypatch):
+    found = container(f"{OFFICIAL} redis-server --user default off --user admin on >right ~* +@all")
+    assert with_files(monkeypatch, {}, container_logins, found) == [("admin", "right")]
+
+
+def test_an_administrator_comes_before_an_application(monkeypatch):
+    users = "--user admin on >right ~* +@all --user shop on >own ~* +@all -@admin"
+    found = container(f"{OFFICIAL} redis-server --user default off {users}")
+    assert with_files(monkeypatch, {}, container_logins, found) == [("admin", "right"), ("shop", "own")]
+
+
+@pytest.mark.parametrize(
+    ("command", "env", "expected"),
+    [
+        ("redis-server --save '' --slaveof a 1", [], [("save", ""), ("replicaof", "a 1")]),
+        ("sh -c 'mkdir --parents /a && redis-server --port 1 && echo --x'", [], [("port", "1")]),
+        ("sh -c 'redis-server --port 1; echo --x'", [], [("port", "1")]),
+        ("sh -c 'redis-server --port 1 >/dev/null 2>&1'", [], [("port", "1")]),
+        ("redis-server", ["REDIS_ARGS=--requirepass unread"], []),
+        ("sh -c 'redis-server $FLAGS'", ["FLAGS=--port 1 --timeout 2"], [("port", "1"), ("timeout", "2")]),
+        ("sh -c 'redis-server ${PW:+--requirepass \"$PW\"}'", ["PW=a"], [("requirepass", "a")]),
+        ("sh -c 'redis-server ${PW:+--requirepass \"$PW\"}'", [], []),
+    ],
+)
+def test_options(command, env, expected):
+    assert server_options(container(f"{OFFICIAL} {command}", env=env)) == expected
+
+
+def test_a_rewrite_lasts_only_in_a_mounted_file(monkeypatch):
+    files = {CONF: "timeout 1\n# Generated by CONFIG REWRITE\nrequirepass a"}
+    for mounts, names in (([], {"timeout"}), ([("bind", "/srv/a.conf", CONF)], {"timeout", "requirepass"})):
+        found = container(f"{OFFICIAL} {CONF}", mounts=mounts)
+        assert {*with_files(monkeypatch, files, start_settings, found, CONF).values} == names
+
+
+def test_a_published_port_leads_to_its_container():
+    found = container(ports=[("127.0.0.1", 6380)])
+    places = [("127.0.0.1", 6380), ("172.18.0.2", 6379), ("10.0.0.5", 6380), ("127.0.0.1", 6379)]
+    assert [behind([found], Address(*place)) for place in places] == [found, found, None, None]
+
+
+def test_one_address_on_two_hosts_is_two_addresses():
+    a, b = (ContainerAddress.of(ContainerName(host, "redis"), "172.18.0.2", 6379) for host in "ab")
+    assert len({a, b, Address("172.18.0.2", 6379)}) == 3
+    assert a == ContainerAddress.of(ContainerName("a", "redis"), "172.19.0.9", 6379)
