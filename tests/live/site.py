@@ -40,18 +40,26 @@ class StoredRequests:
 class Site:
     """A deployment on this machine, with admin access to its servers."""
 
-    def __init__(self, folder: Path, mode: str, count: int, *, engine: Binary | None = None) -> None:
-        """``count`` is the number of servers. The three Sentinels, if any, use the ports after the servers' ports."""
+    def __init__(
+        self, folder: Path, mode: str, count: int, *, engine: Binary | None = None, failover: str = ""
+    ) -> None:
+        """``count`` is the number of servers. The three Sentinels, if any, use the ports after the servers' ports.
+
+        Give ``failover="fast"`` only if the test waits for a failover: any pause of 1.25 s then causes one.
+        """
         self.port = free_block(count + 3)
         self.mode = mode
         self.name = f"site-{self.port}"  # unique, because an aborted run may leave its deployment behind
         self.servers = range(self.port, self.port + count)
         self.sentinels = range(self.port + count, self.port + count + 3)
         self.engine = engine
+        self.failover = failover
         self.run = Redkeep(folder, environment={"HOME": str(folder)}, timeout=300)
 
     def write(self, more: str = "") -> None:
-        text = f"name: {self.name}\nmode: {self.mode}\nhosts: [local]\nport: {self.port}\nfailover: fast\n"
+        text = f"name: {self.name}\nmode: {self.mode}\nhosts: [local]\nport: {self.port}\n"
+        if self.failover:
+            text += f"failover: {self.failover}\n"
         if self.mode == "sentinel":
             text += f"sentinel_port: {self.sentinels[0]}\n"
         if self.engine is not None:

@@ -18,7 +18,7 @@ from tests.ports import free_block
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
-DEPLOYMENT_FILE = "name: changed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nfailover: fast\n"
+DEPLOYMENT_FILE = "name: changed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n"
 
 
 class Cluster:

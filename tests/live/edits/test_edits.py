@@ -156,7 +156,7 @@ def test_check_does_not_advise_to_save_a_foreign_primary(tmp_path):
 
 def test_a_hasty_failover_is_a_risk(sentinel):
     sentinel.write()
-    sentinel.run.write(sentinel.run.file.read_text().replace("failover: fast", "failover: 200"))
+    sentinel.run.write(sentinel.run.file.read_text() + "failover: 200\n")
     assert "second failover" in sentinel.run("plan").text
     sentinel.run("apply", "--yes").error(4, "second failover", "hasty-failover")
 

@@ -42,9 +42,6 @@ class Proxied(Site):
     def write(self, more: str = "", *, endpoint: bool = True) -> None:
         section = f"endpoint: {{port: {self.proxy}, hosts: [local]}}\n" if endpoint else ""
         super().write(f"replicas: {len(self.servers) - 1}\n{section}{more}")
-        self.run.write(
-            self.run.file.read_text().replace("failover: fast\n", "")
-        )  # no failover on a busy machine
 
     def application(self, password: str | None = "") -> redis.Redis:
         password = self.password() if password == "" else password

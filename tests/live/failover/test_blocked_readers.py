@@ -47,7 +47,6 @@ def closed_or_redirected(primary, password=None):
 def deployed(folder, mode, count, more="", engine=None):
     site = Site(folder, mode, count, engine=engine)
     site.write(more)
-    site.run.write(site.run.file.read_text().replace("failover: fast\n", ""))
     try:
         site.apply()
         yield site

@@ -20,8 +20,6 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 def deployed(folder: Any, engine: Any, mode: str, count: int, text: str) -> Iterator[Site]:
     site = Site(folder, mode, count, engine=engine)
     site.write(text)
-    # a failover on a busy machine would change what the tests observe
-    site.run.write(site.run.file.read_text().replace("failover: fast", "failover: balanced"))
     try:
         site.apply()
         yield site

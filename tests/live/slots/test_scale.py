@@ -26,9 +26,7 @@ class ScalingSite:
 
     def write(self, **keys: Any) -> None:
         lines = [f"name: {self.name}", f"mode: {self.mode}", "hosts: [local]", f"port: {self.port}"]
-        lines += [
-            f"{k}: {v}" for k, v in ({"failover": "fast", "sentinel_port": self.port + 6} | keys).items()
-        ]
+        lines += [f"{k}: {v}" for k, v in ({"sentinel_port": self.port + 6} | keys).items()]
         self.run.write("\n".join(lines) + "\n")
 
     def apply(self, **keys: Any) -> list[dict[str, Any]]:

@@ -21,7 +21,6 @@ def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path:
     site, receiver = Site(tmp_path, mode, 6), Receiver()
     site.run.environment = {**site.run.environment, "SHOP_ALERTS": receiver.url}
     site.write("alerts: {to: [{env: SHOP_ALERTS}]}\ndrills: allowed\n")
-    site.run.write(site.run.file.read_text().replace("failover: fast\n", ""))
     site.apply()
     log = tmp_path / "watch.log"
     with log.open("w") as output:
