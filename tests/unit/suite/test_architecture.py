@@ -68,3 +68,20 @@ def test_source_files_named_in_comments_and_documents_exist(root: Path) -> None:
         if f"/{name}\n" not in paths
     }
     assert not missing, "\n".join(sorted(missing))
+
+
+def test_each_command_has_a_row_that_leads_to_its_work(root: Path) -> None:
+    table = PAGE.read_text(encoding="utf-8").partition("| command | its work |")[2].partition("\n\n")[0]
+    rows = [row.split("|")[1:3] for row in table.splitlines() if "`" in row]
+    places = {name: place for names, place in rows for name in re.findall(r"`(\w+)`", names)}
+    assert set(places) == {file.stem for file in (root / "src/redkeep/cli/commands").glob("[!_]*")}
+    for name, place in places.items():
+        for path in re.findall(r"`(\S+)`", place):
+            assert (root / "src/redkeep" / path.replace("NAME", name)).exists()
+
+
+@pytest.mark.parametrize("layer", ["model", "planning", "hosts", "watch", "run"])
+def test_the_list_of_a_folder_fits_one_screen(root: Path, layer: str) -> None:
+    """If a folder is full, put the files of one subject into a folder with that name."""
+    for package in (root / "src/redkeep" / layer).rglob("__init__.py"):
+        assert len(list(package.parent.glob("[!_]*"))) <= 36, package.parent
