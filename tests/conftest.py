@@ -10,13 +10,14 @@ import signal
 import tempfile
 import uuid
 import warnings
+from collections import Counter
 from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
-from tests import kernel
+from tests import durations, kernel
 
 pytest_plugins = ["tests.tiers", "tests.evidence"]
 
@@ -57,25 +58,8 @@ os.environ["XDG_STATE_HOME"] = str(_STATE_HOME)
 atexit.register(shutil.rmtree, _STATE_HOME, ignore_errors=True)
 
 ROOT = Path(__file__).parent.parent
-#: These files take minutes. If they started late, the other workers would be idle at the end.
-START_FIRST = (
-    "tests/sweep/machines/test_machines.py",
-    "tests/lab/window/test_window.py",
-    "tests/lab/failover/test_most_hosts_gone.py",
-    "tests/lab/failover/test_replaced_primary.py",
-    "tests/lab/updates/test_update.py",
-    "tests/lab/health/test_verdict.py",
-    "tests/sweep/test_edits.py",
-    "tests/sweep/interruptions/test_interruptions.py",
-    "tests/live/failover/test_switchover.py",
-    "tests/live/slots/test_reshard.py",
-    "tests/live/slots/test_reshard_halfway.py",
-    "tests/live/drill/test_drill.py",
-    "tests/rescue/test_mysql.py",
-    "tests/unit/planning/test_machines.py",
-    "tests/unit/migrate/test_migration_model.py",
-    "tests/unit/planning/test_resume_scale.py",
-)
+#: A file with more than this share of a run starts first. Else the other workers would be idle at the end.
+_LONG_FILE_SHARE = 1 / 50
 
 
 @pytest.fixture(scope="session")
@@ -110,22 +94,29 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     return result
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Orders the files so that all cores stay busy.
 
-    The tests of some folders mostly compute (``lab``), and those of others mostly wait (``live/doctor``). So the files
-    of each folder are spread evenly over the run. The quick unit tests come last.
+    The longest files come first. The tests of some folders mostly compute (``lab``), and those of others mostly wait
+    (``live/doctor``). So the other files of each folder are spread evenly over the run. The unit tests come last.
     """
-    paths = {item.path for item in items}
-    position: dict[Path, float] = {}  # 0 for the first file of a folder, and almost 1 for its last file
-    for folder in {path.parent for path in paths}:
-        files = sorted(path for path in paths if path.parent == folder)
-        position |= {file: index / len(files) for index, file in enumerate(files)}
+    seconds: Counter[Path] = Counter()
+    for item in items:
+        seconds[item.path] += (
+            0 if config.option.tier == "quick" else durations.estimates().seconds(item.nodeid)
+        )
+    limit = seconds.total() * _LONG_FILE_SHARE
+    first = {path: total for path, total in seconds.items() if total > limit}
+    position: dict[Path, float] = {}  # near 0 for the first file of a folder, and near 1 for its last file
+    for folder in {path.parent for path in seconds}:
+        files = sorted(path for path in seconds if path.parent == folder)
+        position |= {file: (index + 0.5) / len(files) for index, file in enumerate(files)}
     items.sort(
         key=lambda item: (
-            not item.nodeid.startswith(START_FIRST),
+            -first.get(item.path, 0),
             item.nodeid.startswith("tests/unit/"),
             position[item.path],
+            item.path,
         )
     )

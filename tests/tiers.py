@@ -10,18 +10,20 @@ The closest mark counts. Without one, a test in ``tests/unit`` is quick, and any
 
 from __future__ import annotations
 
-import hashlib
 import re
 import time
+from collections import Counter
 from fnmatch import fnmatchcase
 
 import pytest
 
+from tests import durations
+
 #: Tier -> its marks, its command, and its budget in minutes on two EPYC cores.
 TIERS = {
     "quick": (("quick",), "make test", 6),
-    "hosts": (("hosts", "safety"), "make test-hosts", 25),
-    "long": (("long",), "make test-all", 30),
+    "hosts": (("hosts", "safety"), "make test-hosts", 20),
+    "long": (("long",), "make test-all", 180),
 }
 _TIER_OF_MARK = {mark: tier for tier, (marks, _, _) in TIERS.items() for mark in marks}
 
@@ -60,11 +62,18 @@ def tier_of(item):
     return _TIER_OF_MARK[mark_of(item)]
 
 
-def part_of(item, count):
-    """Depends only on the test's name, so a new test moves no other. Tests that share servers stay together."""
+def _unit_of(item):
+    """Tests that share servers stay in one part."""
     scopes = {fixtures[-1].scope for fixtures in item._fixtureinfo.name2fixturedefs.values()}
-    name = item.nodeid if scopes <= {"function", "session"} else item.nodeid.partition("::")[0]
-    return int.from_bytes(hashlib.sha256(name.encode()).digest()) % count + 1
+    return item.nodeid if scopes <= {"function", "session"} else item.nodeid.partition("::")[0]
+
+
+def _in_part(items, number, count):
+    seconds = Counter()
+    for item in items:
+        seconds[_unit_of(item)] += durations.estimates().seconds(item.nodeid)
+    parts = durations.divide(seconds, count)
+    return [item for item in items if parts[_unit_of(item)] == number]
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -84,8 +93,7 @@ def pytest_collection_modifyitems(config, items):
         _require_cases(items, TIERS[tier][0])
         items[:] = [item for item in items if tier_of(item) == tier]
     if config.option.part:
-        number, count = config.option.part
-        items[:] = [item for item in items if part_of(item, count) == number]
+        items[:] = _in_part(items, *config.option.part)
 
 
 def _require_cases(items, names):
@@ -128,7 +136,6 @@ def pytest_unconfigure(config):
         _, command, budget = TIERS[config.option.tier]
         if config.option.part:
             command += " PART={}/{}".format(*config.option.part)
-        elif config.option.tier == "long":
-            budget *= 12
+            budget //= config.option.part[1]
         minutes = (time.time() - config.option.began) / 60
         print(f"{command} took {minutes:.1f} minutes; its budget is {budget} on two EPYC cores")

@@ -7,6 +7,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests import durations
 from tests.lab.lab import claim_directory
 
 TIERED = """
@@ -46,12 +47,59 @@ def test_a_skipped_or_missing_test_of_data_safety_fails_the_run(tiered):
     )
 
 
-def test_each_unmarked_test_is_in_one_part_and_stays_there(tiered):
-    text = "".join(f"def test_{number}(): pass\n" for number in range(10))
-    _, first = tiered(text, "--tier=long", "--part=1/2")
-    _, second = tiered(f"def test_new(): pass\n{text}", "--tier=long", "--part=2/2")
-    assert 0 < len(first) < 10
-    assert sorted(int(name) for name in first + second if name != "new") == list(range(10))
+SHARING = """
+import pytest
+@pytest.fixture(scope="module")
+def servers(): pass
+def test_a(servers): pass
+def test_b(servers): pass
+"""
+
+
+def test_each_unmarked_test_is_in_one_part_and_shared_servers_stay_together(tiered):
+    text = SHARING + "".join(f"def test_{number}(): pass\n" for number in range(8))
+    first, second = (tiered(text, "--tier=long", f"--part={number}/2")[1] for number in (1, 2))
+    assert len(first) == len(second) == 5
+    assert sorted(first + second) == [*"01234567ab"]
+    assert {"a", "b"} <= set(first)
+
+
+def test_parts_have_equal_durations_and_not_equal_counts():
+    seconds = {"story": 60, **{f"short {number}": 10 for number in range(12)}}
+    parts = durations.divide(seconds, 3)
+    assert [sum(seconds[name] for name in parts if parts[name] == part) for part in (1, 2, 3)] == [60] * 3
+
+
+@pytest.mark.parametrize(
+    ("case", "seconds"),
+    [
+        ("tests/lab/x/test_a.py::test_slow[a/b::c]", 90),
+        ("tests/lab/x/test_a.py::test_new", 50),
+        ("tests/lab/x/test_new.py::test_new", 40),
+        ("tests/lab/new/test_new.py::test_new", 40),
+        ("tests/live/test_new.py::test_new", 2),
+    ],
+)
+def test_a_test_without_a_time_counts_as_its_neighbours(case, seconds):
+    stored = {"tests/lab/x/test_a.py::test_slow": 90, "tests/lab/x/test_a.py::test_fast": 10}
+    stored |= {"tests/lab/x/test_b.py::test_b": 20, "tests/live/test_c.py::test_c": 2}
+    assert durations.Estimates(stored).seconds(case) == seconds
+
+
+def test_stored_times_are_the_newest_of_tests_that_exist_and_have_not_failed(tmp_path):
+    (tmp_path / "t.py").write_text("def test_a(case): pass\ndef test_b(): pass\ndef test_quick(): pass\n")
+    records = [
+        {"test": f"t.py::{name}", "began": began, "outcome": outcome, "tier": tier, "seconds": seconds}
+        for name, began, outcome, tier, seconds in (
+            ("test_a[1]", 2, "passed", "long", {"setup": 1, "call": 3}),
+            ("test_a[1]", 1, "passed", "long", {"call": 100}),
+            ("test_a[2]", 1, "passed", "hosts", {"call": 6}),
+            ("test_b", 1, "failed", "long", {"call": 600}),
+            ("test_quick", 1, "passed", "quick", {"call": 1}),
+        )
+    ]
+    stored = {"t.py::test_b": 7, "t.py::test_gone": 1, "gone.py::test_a": 1}
+    assert durations.updated(stored, records, tmp_path) == {"t.py::test_a": 5, "t.py::test_b": 7}
 
 
 def test_labs_that_start_together_leave_each_others_directory_alone(tmp_path):
