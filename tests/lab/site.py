@@ -62,10 +62,11 @@ class Site:
 
     def wait_ok(self, seconds: float = 240.0) -> dict[str, Any]:
         """Waits until the deployment becomes healthy by itself."""
-        deadline = time.monotonic() + seconds
+        began = time.monotonic()
         while (status := self.status())["state"] != "ok":
-            assert time.monotonic() < deadline, status
-            time.sleep(1.0)
+            waited = time.monotonic() - began
+            assert waited < seconds, status
+            time.sleep(min(1 + waited / 5, 5))  # each status takes the processor from what is awaited
         return status
 
     def primaries(self) -> list[dict[str, Any]]:

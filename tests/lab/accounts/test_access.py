@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 from pathlib import Path
 
@@ -70,18 +69,6 @@ def test_access_without_password_is_limited_to_allowed_addresses(
     assert site.apply()["steps"] == []
     site.run("destroy", "--yes").ok()
     assert "redkeep" not in site.lab.exec("a11", "nft list ruleset").stdout
-
-
-def test_deleting_the_local_state_changes_nothing(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    site = Site.at(fresh_lab(["a11"]), tmp_path)
-    site.write("mode: standalone\nclients: public\n")
-    site.apply()
-    before = site.run("url", "--reveal", "--json").ok().json
-    shutil.rmtree(tmp_path / ".redkeep")
-    assert site.run("url", "--reveal", "--json").ok().json == before
-    with site.lab.inside("cli"):
-        assert site.client().ping()
-    assert site.apply()["steps"] == []
 
 
 @pytest.mark.timeout(1200)

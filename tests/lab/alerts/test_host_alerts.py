@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.backup.test_backup_lab import BACKUP, COMMON_SETTINGS, CREDENTIALS, s3_server
+from tests.lab.backup.test_backup_lab import BACKUP, CREDENTIALS, s3_server
 from tests.lab.site import NAME, unit
 from tests.live.servers import until
 from tests.terminal import at_terminal
@@ -12,6 +12,7 @@ from .alerted import ALERTS, BASE, TOKEN, alerted
 pytestmark = pytest.mark.timeout(900)
 
 HOSTS = ["a11", "a12", "a13"]
+COMMON_SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\n"
 WITH_HEARTBEAT = ALERTS.replace("from:", "heartbeat: {env: SHOP_HEARTBEAT}, from:")
 
 
@@ -65,12 +66,11 @@ def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp
         assert traces(shop) == []
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_a_failover_and_the_return_of_its_host_are_two_messages(fresh_lab, tmp_path, mode):
+def test_a_failover_and_the_return_of_its_host_are_two_messages(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     with alerted(lab, tmp_path) as shop:
         site = shop.site
-        site.write(f"mode: {mode}\n{COMMON_SETTINGS}{ALERTS}")
+        site.write(f"mode: cluster\n{COMMON_SETTINGS}{ALERTS}")
         site.run("apply", "--yes", env=shop.urls).ok()
         with lab.inside("cli"):
             for number in range(30):
@@ -104,12 +104,11 @@ def test_a_failover_just_after_a_restore_is_reported(fresh_lab, tmp_path):
         assert f"took over from {primary}" in alert
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_a_failover_just_before_a_command_is_reported(fresh_lab, tmp_path, mode):
+def test_a_failover_just_before_a_command_is_reported(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     with alerted(lab, tmp_path) as shop:
         site = shop.site
-        site.write(f"mode: {mode}\n{COMMON_SETTINGS}{ALERTS}")
+        site.write(f"mode: sentinel\n{COMMON_SETTINGS}{ALERTS}")
         site.run("apply", "--yes", env=shop.urls).ok()
         site.run("cli", "set", "a", "1").ok()
         shop.look()
@@ -157,9 +156,8 @@ def test_a_host_that_can_send_again_says_so(fresh_lab, tmp_path):
         assert look() == []
 
 
-@pytest.mark.hosts("destroy")
-@pytest.mark.parametrize("end", ["destroy", "release"])
-def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):
+@pytest.mark.hosts
+def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path):
     lab = fresh_lab(["a11"])
     with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):
         site = shop.site
@@ -195,7 +193,7 @@ def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path, end):
         shop.receiver.beats.clear()
         assert shop.look() == []
         assert f"/beat/{TOKEN}" in shop.receiver.beats
-        site.run(end, "--yes").ok()
+        site.run("destroy", "--yes").ok()
         assert traces(shop) == []
 
 
@@ -235,3 +233,6 @@ def test_an_apply_without_steps_restores_what_a_host_needs_to_send(fresh_lab, tm
             shop.news()
             site.run("watch", "--test").ok()
             assert [text.splitlines()[0] for text in shop.news()] == ["shop: test message from a11"], damage
+
+        site.run("release", "--yes").ok()
+        assert traces(shop) == []

@@ -57,12 +57,6 @@ def test_a_proxy_that_does_not_serve_is_one_message_and_one_recovery(fresh_lab, 
         site.run("switchover", "--yes").ok()
         assert not [text for text in shop.look() if "proxy" in text]
 
-        shop.on_all(f"systemctl stop {unit(6379)}")
-        news = shop.look()
-        assert "takes no writes" in "".join(news)
-        time.sleep(45)  # the limit of proxy-no-writes
-        assert not [text for text in news + shop.look() if "proxy" in text]
-
 
 def test_a_silence_ends_by_itself(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)

@@ -15,7 +15,6 @@ pytestmark = pytest.mark.timeout(1200)
     [
         ("sentinel", "a11"),
         ("cluster", "a13"),
-        ("standalone\nreplicas: 2", "a13"),
     ],
 )
 def test_a_host_that_missed_an_edit_is_named_and_brought_up_to_date(fresh_lab, tmp_path, mode, off):

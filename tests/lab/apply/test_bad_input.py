@@ -480,10 +480,7 @@ def test_invalid_changes_leave_a_running_deployment_alone(site: Site) -> None:
     assert [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in CLOUD_A[:2]] == pids[:2]
 
 
-@pytest.mark.parametrize(
-    "engine", ["engine: {flavor: redis, source: package}", BUNDLED], ids=["redis", "bundled"]
-)
-def test_password_with_special_characters_works(site: Site, engine: str) -> None:
+def test_password_with_special_characters_works(site: Site) -> None:
     users = "passwords: {app: {env: APP}, admin: {env: ADMIN}, replication: {env: REPLICATION}}"
     site.run.environment = {
         **site.run.environment,
@@ -491,7 +488,7 @@ def test_password_with_special_characters_works(site: Site, engine: str) -> None
         "ADMIN": f"{SPECIAL_CHARACTERS}2",
         "REPLICATION": f"{SPECIAL_CHARACTERS}3",
     }
-    write_yaml(site, f"{REPLICATED}\nclients: public\ntls: false\n{users}\n{engine}", ("a11", "a12"))
+    write_yaml(site, f"{REPLICATED}\nclients: public\ntls: false\n{users}\n{BUNDLED}", ("a11", "a12"))
     site.run("apply", "--yes").ok()
     assert site.apply()["steps"] == []
     url = site.run("url", "--reveal", "--json").ok().json["urls"][0]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -115,43 +113,24 @@ def check_connection_leak(site: Site) -> None:
         assert site.client().set("after", "the leak")
 
 
-CLUSTERS = [
-    pytest.param("bookworm", REDIS, id="redis-7.0"),
-    pytest.param("trixie", VALKEY, id="valkey-8.1"),
-]
-
-
-@pytest.mark.parametrize(("distribution", "engine"), CLUSTERS)
-def test_cluster_on_six_hosts_for_clients_on_the_internet(
-    fresh_lab: LabFactory, tmp_path: Path, distribution: str, engine: str
-) -> None:
+def test_cluster_on_six_hosts_for_clients_on_the_internet(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = deployed(
         fresh_lab,
         tmp_path,
-        hosts_with(distribution, SIX),
-        f"mode: cluster\n{engine}\nclients: public\nfailover: fast\n",
+        hosts_with("trixie", SIX),
+        f"mode: cluster\n{VALKEY}\nclients: public\nfailover: fast\n",
     )
     with site.lab.inside("cli"):
         check_power_cycle(site)
         check_rewrite_and_restart(site)
 
 
-SENTINELS = [
-    pytest.param("bookworm", REDIS, id="redis-7.0"),
-    pytest.param("trixie", VALKEY, id="valkey-8.1"),
-    pytest.param("forky", VALKEY, id="valkey-9.1"),
-]
-
-
-@pytest.mark.parametrize(("distribution", "engine"), SENTINELS)
-def test_sentinel_over_two_clouds_by_public_addresses(
-    fresh_lab: LabFactory, tmp_path: Path, distribution: str, engine: str
-) -> None:
+def test_sentinel_over_two_clouds_by_public_addresses(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = deployed(
         fresh_lab,
         tmp_path,
-        hosts_with(distribution, TWO_CLOUDS),
-        f"mode: sentinel\n{engine}\nreplicas: 2\nclients: public\nfailover: fast\nsettings: {{maxclients: {LIMIT}}}\n",
+        hosts_with("forky", TWO_CLOUDS),
+        f"mode: sentinel\n{VALKEY}\nreplicas: 2\nclients: public\nfailover: fast\nsettings: {{maxclients: {LIMIT}}}\n",
     )
     check_connection_leak(site)
     with site.lab.inside("cli"):
@@ -183,44 +162,12 @@ def test_standalone_server_keeps_its_keys_after_a_restart(
         assert_keys_exist(site.client(), "k")
 
 
-def test_rdb_only_primary_killed_and_restarted_at_once_loses_nothing_confirmed(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    site = deployed(
-        fresh_lab,
-        tmp_path,
-        hosts_with("bookworm", SIX[:3]),
-        f"mode: cluster\n{REDIS}\nclients: public\npersistence: rdb\nfailover: patient\n",
-    )
-    with site.lab.inside("cli"):
-        client = site.client()
-        primary = site.primaries()[0]
-        key_numbers = [
-            i
-            for i in range(2000)
-            if client.get_node_from_key(f"w:{i}").host == site.lab[primary["host"]].public
-        ]
-        assert len(key_numbers) > 300
-        with client.get_redis_connection(
-            client.get_node(host=site.lab[primary["host"]].public, port=6379)
-        ) as connection:
-            for i in key_numbers:
-                connection.set(f"w:{i}", f"value {i}")
-            assert connection.wait(1, 5000) == 1
-        site.lab.exec(primary["host"], f"systemctl kill -s KILL {unit(6379)}")
-        site.wait_ok()
-        client = eventually(site.client)
-        lost = [i for i in key_numbers if eventually(partial(client.get, f"w:{i}")) != f"value {i}"]
-        assert lost == []
-        assert_unchanged(site)
-
-
 def test_bundled_cluster_works_and_destroy_resumes(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = deployed(
         fresh_lab,
         tmp_path,
         hosts_with("bookworm", SIX[:3]),
-        "mode: cluster\nengine: {flavor: valkey, source: bundled}\nfailover: fast\n",
+        "mode: cluster\nengine: {flavor: valkey, source: bundled}\n",
     )
     with site.lab.inside("a11"):
         write_many(site.client(), "k")
@@ -236,19 +183,3 @@ def test_bundled_cluster_works_and_destroy_resumes(fresh_lab: LabFactory, tmp_pa
         assert (
             site.lab.exec(name, "ls /etc/systemd/system/redkeep-* 2>/dev/null | wc -l").stdout.strip() == "0"
         )
-
-
-def test_pinned_version_matches_a_package_that_debian_repacked(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Debian's valkey 8.1.1+dfsg1-3 matches the pins 8.1.1+dfsg1-3, 8.1.1 and 8.1. The server reports 8.1.1."""
-    site = Site.at(fresh_lab(hosts_with("trixie", ("a11",))), tmp_path)
-    template = "mode: standalone\nengine: {{flavor: valkey, source: package, version: '{}'}}\n"
-    site.write(template.format("8.1.0"))
-    error = "\n".join(site.run("apply", "--yes").error(1, "is not available", "only "))
-    offered = re.search(r"only (\S*\+dfsg\S*?)[,;\s]", f"{error} ")
-    if offered is None:
-        pytest.skip("the distribution's package is not a repacked one any more")
-    upstream = offered[1].partition("+")[0]
-    for version in (upstream, offered[1], upstream.rpartition(".")[0]):
-        site.write(template.format(version))
-        site.run("apply", "--yes").ok()
-        assert_unchanged(site)

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.timeout(500)
 
 KEYS = {f"key:{i}": f"value {i}" for i in range(500)}
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "long-secret"}
-COMMON_SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\n"
+COMMON_SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\n"
 BACKUP = (
     "backup:\n  to: s3:http://198.51.100.200:9000/shop-backups\n  every: 1h\n"
     f"  environment: [{', '.join(CREDENTIALS)}]\n"

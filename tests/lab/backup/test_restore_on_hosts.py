@@ -22,7 +22,7 @@ KEYS = {f"key:{i}": f"value {i}" for i in range(300)}
 #: With this number of keys in one shard, the primaries load files.
 FILLER = 100_000
 COUNT = len(KEYS) + FILLER
-SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\naccept_risk: true\n"
+SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\naccept_risk: true\n"
 
 
 def start_and_vanish(site: Site, *arguments: str) -> str:
@@ -104,7 +104,7 @@ def test_a_restore_that_the_hosts_give_up_reaches_the_owner(fresh_lab: LabFactor
 
         # The keys that this overwrites go to a file, so the hosts wait for a computer that has gone.
         assert "may go offline" not in start_and_vanish(site, backup, "--keys", "key:*")
-        until(given_up, seconds=240, what="the hosts to give up")
+        until(given_up, pause=5, seconds=240, what="the hosts to give up")
         assert site.status()["state"] == "degraded"
         (alert,) = shop.look()
         assert "the hosts have given up their work: restore did not finish" in alert
@@ -122,7 +122,7 @@ def test_a_restore_that_the_hosts_give_up_reaches_the_owner(fresh_lab: LabFactor
             if lab.exec(h, f"test -e {BASE}/jobs/restore/unseen", check=False).returncode == 0
         ]
         lab.power_cut(leader)
-        until(given_up, seconds=300, what="the other hosts to give up")
+        until(given_up, pause=5, seconds=300, what="the other hosts to give up")
         assert sum("given up their work" in text for text in shop.look()) == 1
         assert "restore did not finish" in " ".join(site.run("log").text.split())
         assert "given up the restore" in " ".join(site.run("restore", "--follow").stderr.split())

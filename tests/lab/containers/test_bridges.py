@@ -32,11 +32,9 @@ def blocked(site):
     return [f for f in site.run("check", "--json").json["findings"] if f["rule"] == "containers-blocked"]
 
 
-@pytest.mark.parametrize("firewall", ["none", "ufw", "firewalld", "iptables"])
+@pytest.mark.parametrize("firewall", ["none", "firewalld"])
 def test_named_bridges_get_in_on_a_host_without_docker(fresh_lab, tmp_path, firewall):
-    lab, site = start(
-        fresh_lab, tmp_path, firewall, *["docker"] * (firewall == "iptables")
-    )  # it has iptables
+    lab, site = start(fresh_lab, tmp_path, firewall)
     server = lab["a11"].private
     for bridge, network in (("cni0", "10.42.0"), ("podman1", "10.89.0"), ("stranger", "10.90.0")):
         lab.exec("a11", POD.format(bridge, network))
@@ -82,9 +80,8 @@ def test_named_bridges_get_in_on_a_host_without_docker(fresh_lab, tmp_path, fire
     assert ADDRESS not in lab.exec("a11", "ip route show table local").stdout
 
 
-@pytest.mark.parametrize("firewall", ["ufw", "firewalld"])
-def test_a_task_of_a_swarm_writes_with_the_printed_lines(fresh_lab, tmp_path, firewall):
-    lab, site = start(fresh_lab, tmp_path, firewall, "docker")
+def test_a_task_of_a_swarm_writes_with_the_printed_lines(fresh_lab, tmp_path):
+    lab, site = start(fresh_lab, tmp_path, "firewalld", "docker")
     lab.tenants.docker("a11")
     lab.exec("a11", f"docker swarm init --advertise-addr {lab['a11'].private}", timeout=120)
     eventually(lambda: lab.exec("a11", "ip link show docker_gwbridge"))

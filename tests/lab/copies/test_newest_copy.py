@@ -1,6 +1,6 @@
 """Three hosts stop at drawn times and in drawn ways, and some return. The newest running copy becomes the primary.
 
-REDKEEP_TEST_SEED draws other cases. The wait of restarted replicas is shortened, except in the first test.
+REDKEEP_TEST_SEED draws 32 other cases. The wait of restarted replicas is shortened where a test needs its end.
 """
 
 import os
@@ -18,7 +18,7 @@ from redis.retry import Retry
 
 from redkeep.model.slots import hash_tag
 from tests.lab.alerts.alerted import ALERTS, alerted
-from tests.lab.site import NAME, Site
+from tests.lab.site import Site
 from tests.live.servers import until
 
 pytestmark = [pytest.mark.timeout(900)]
@@ -125,11 +125,10 @@ def test_a_replica_without_an_offset_beats_an_older_one(fresh_lab, tmp_path):
     until(lambda: outage.keys(older) == outage.acknowledged, seconds=90)
 
 
-@pytest.mark.parametrize("mode", MODES)
-def test_the_phone_says_which_host_to_start_and_by_when(fresh_lab, tmp_path, mode):
+def test_the_phone_says_which_host_to_start_and_by_when(fresh_lab, tmp_path):
     with alerted(fresh_lab(HOSTS), tmp_path) as phone:
         phone.site.run.environment |= phone.urls
-        outage = Outage(phone.site, mode, "rdb+aof", "valkey", more=ALERTS, wait=270)
+        outage = Outage(phone.site, "cluster", "rdb+aof", "valkey", more=ALERTS, wait=270)
         phone.look()
         primary, _, newer = older_and_newer(outage)
         messages = []
@@ -144,11 +143,6 @@ def test_the_phone_says_which_host_to_start_and_by_when(fresh_lab, tmp_path, mod
         assert re.search(
             rf"{newer} has 1100 keys from its own disk, and (all|no) write", outage.text("status")
         )
-        assert until(outage.primary, seconds=400) == newer
-        log = outage.lab.exec(
-            host_of(newer), f"journalctl -b -u 'redkeep-{NAME}-*' -g 'may be elected'", check=False
-        )
-        print(*messages, log.stdout, sep="\n\n")
 
 
 def test_apply_lost_takes_the_newer_replica(fresh_lab, tmp_path):
@@ -162,7 +156,9 @@ def test_apply_lost_takes_the_newer_replica(fresh_lab, tmp_path):
     assert (outage.primary(), outage.keys(newer)) == (newer, outage.acknowledged)
 
 
-CASES = [(number, [*MODES][number % 2], ("rdb+aof", "rdb")[number // 2 % 2]) for number in range(32)]
+#: Without a seed, these have each mode with each persistence, each way to stop, and both kinds of disks.
+NUMBERS = range(32) if os.environ.get("REDKEEP_TEST_SEED") else (2, 7, 9, 12)
+CASES = [(number, [*MODES][number % 2], ("rdb+aof", "rdb")[number // 2 % 2]) for number in NUMBERS]
 
 
 @pytest.mark.parametrize(("number", "mode", "persistence"), CASES)

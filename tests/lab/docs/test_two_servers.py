@@ -107,7 +107,7 @@ def test_a_witness_votes_keeps_the_backups_and_gives_them_back(fresh_lab, tmp_pa
         hosts.news()
         assert hosts.look() == []
 
-        for host in (*PAIR, WITNESS):
+        for host in ("a11", WITNESS):
             others, before = [each for each in PAIR if each != host], containers.acknowledged()
             containers.await_writes()
             lab.power_cut(host)

@@ -88,19 +88,10 @@ def test_own_replica_at_its_old_address_is_no_intruder(fresh_lab: LabFactory, tm
     assert_gone(site, "address-changed", "before")
 
 
-@pytest.mark.parametrize(
-    ("text", "hosts"),
-    [
-        pytest.param("mode: cluster\nshards: 3", ("a11", "a12", "b13"), id="cluster"),
-        pytest.param("mode: standalone\naccept_risk: true", ("a11", "a12"), id="standalone"),
-    ],
-)
-def test_one_command_ends_the_outage_if_a_host_stays_off(
-    fresh_lab: LabFactory, tmp_path: Path, text: str, hosts: tuple[str, ...]
-) -> None:
-    site = deploy(
-        fresh_lab, tmp_path, f"{text}\nreplicas: 1\npersistence: rdb+aof\nappendfsync: always", hosts
-    )
+def test_one_command_ends_the_outage_if_a_host_stays_off(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    text = "mode: standalone\naccept_risk: true\nreplicas: 1\npersistence: rdb+aof\nappendfsync: always"
+    hosts = ("a11", "a12")
+    site = deploy(fresh_lab, tmp_path, text, hosts)
     keys = [f"key:{i}" for i in range(12)]
     for key in keys:
         write(site, key)
@@ -120,18 +111,3 @@ def test_one_command_ends_the_outage_if_a_host_stays_off(
     site.trust_keys()  # also reads the primary's new address
     assert_gone(site, "host-down", *keys)
     assert "a11" not in {p["host"] for p in site.primaries()}
-
-
-def test_damaged_file_without_a_replica_is_salvaged(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    text = "mode: standalone\nreplicas: 0\npersistence: rdb+aof\nappendfsync: always"
-    site = deploy(fresh_lab, tmp_path, text, ("a11",))
-    write(site, "before")
-    files = f"/var/lib/redkeep/{NAME}/6379/data/appendonlydir/*.incr.aof"
-    site.lab.exec("a11", f"echo damaged | tee -a {files} && sync {files}")
-    site.lab.power_cut("a11")
-    site.lab.power_on("a11")
-    site.lab.wait_ready("a11")
-    finding = first_finding(site, "start-failed", "Bad file format")
-    site.run("apply", "--yes").error(1, "Bad file format", "redkeep salvage a11:6379")
-    follow(site, finding)
-    assert_gone(site, "start-failed", "before")

@@ -18,10 +18,6 @@ from tests.lab.workloads.blogpost import SENTINEL_HOSTS, WEAK_PASSWORD, BlogPost
 from .doctoring import findings_in
 
 HOSTS = ("a11", "a12", "a13", "b21")
-ENGINES = [
-    pytest.param(("bookworm", "redis"), id="redis-7.0"),
-    pytest.param(("trixie", "valkey"), id="valkey-8.1"),
-]
 ALLOW_CLEAR_TEXT = "--allow-clear-text"
 
 
@@ -48,13 +44,10 @@ class Case:
         return [*self.post.server_urls(), *self.post.sentinel_urls()]
 
 
-@pytest.fixture(scope="module", params=ENGINES)
-def case(
-    request: pytest.FixtureRequest, lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Case]:
-    distribution, flavor = request.param
-    lab = lab_factory(dict.fromkeys(HOSTS, distribution), layers=[flavor])
-    post = BlogPost(lab, flavor)
+@pytest.fixture(scope="module")
+def case(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Case]:
+    lab = lab_factory(dict.fromkeys(HOSTS, "trixie"), layers=["valkey"])
+    post = BlogPost(lab, "valkey")
     post.set_up()
     yield Case(post, Site.at(lab, tmp_path_factory.mktemp("recipe")).run)
     lab.close()

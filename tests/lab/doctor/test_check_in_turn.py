@@ -7,11 +7,9 @@ import pytest
 from redkeep.model.state.lockholder import window_line
 from tests.lab.alerts.alerted import BASE
 from tests.lab.site import Site, eventually, unit
-from tests.lab.window.windows import CLUSTER, HOSTS, SENTINEL
+from tests.lab.window.windows import CLUSTER, HOSTS
 
 pytestmark = pytest.mark.timeout(600)
-
-ENDPOINT = "endpoint: {port: 6400, hosts: [a11, a12, a13]}\n"
 
 
 def errors(site):
@@ -19,11 +17,10 @@ def errors(site):
     return [f"{f['rule']} {f['subject']}: {f['evidence']}" for f in findings if f["severity"] == "error"]
 
 
-@pytest.mark.parametrize("text", [SENTINEL + ENDPOINT, CLUSTER], ids=["sentinel", "cluster"])
-def test_a_turn_explains_only_its_own_host(fresh_lab, tmp_path, text):
+def test_a_turn_explains_only_its_own_host(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path)
-    site.write(text + "maxmemory: 64mb\naccept_risk: true\n")
+    site.write(CLUSTER + "maxmemory: 64mb\naccept_risk: true\n")
     site.apply()
     usual = errors(site)
     line, lock = shlex.quote(window_line("a11", 5)), f"{BASE}/operator.lock"

@@ -10,7 +10,7 @@ import pytest
 from redkeep.watch.health.checkups import HealthReport
 from tests.lab.conftest import LabFactory
 from tests.lab.site import Site, eventually
-from tests.lab.workloads.application import HOST, HostWriter, Sessions, one_address, write_file
+from tests.lab.workloads.application import HOST, HostWriter, one_address, write_file
 
 pytestmark = [pytest.mark.timeout(900)]
 
@@ -73,31 +73,6 @@ def test_life_of_the_proxies(fresh_lab: LabFactory, tmp_path: Path) -> None:
     assert lab.exec("a21", own_haproxy.replace("-p MainPID ", "")).stdout in before
     assert f"{UNIT}.service" in second.run("release", "--yes", "--json").ok().json["services"]
     assert answers(site, HOST, None)
-
-
-def test_php_sessions_move_to_a_sentinel_deployment(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab([*SERVERS, HOST], layers=["php"])
-    site, old = Site.at(lab, tmp_path), lab[HOST].private
-    site.run.environment = {**site.run.environment, "OLD": "old-secret", "REDKEEP_PASSWORD": "old-secret"}
-    lab.exec(HOST, "apt-get -qq update && apt-get -qq install -y redis-server", timeout=200)
-    lab.exec(
-        HOST,
-        f"printf 'bind {old}\\nrequirepass old-secret\\n' >>/etc/redis/redis.conf; systemctl restart redis-server",
-    )
-    write_file(site, "mode: sentinel\nengine: {source: package}\npasswords: {app: {env: OLD}}", SERVERS)
-    site.apply()
-    site.run("migrate", f"redis://{old}:6379", "--yes").ok()
-    with Sessions(site, "old-secret") as php:
-        php.wait_for_writes(20)
-        site.run("migrate", "--cut-over", "--yes").ok()
-        php.wait_for_writes(20)
-        assert php.errors == []
-        site.run("migrate", "--finish", "--yes").ok()
-        lab.exec(HOST, "systemctl stop redis-server")
-        php.wait_for_writes(20)
-    assert php.lost() == []
-    site.run("destroy", "--yes").ok()
-    assert not (lab.root_of(HOST) / "var/lib/redkeep-endpoint").exists()
 
 
 def test_the_proxy_returns_to_the_old_server_while_the_new_hosts_are_dead(
@@ -177,3 +152,6 @@ def test_an_old_haproxy_is_refused_and_dnf_installs_a_new_one(fresh_lab: LabFact
     lab.exec(HOST, _RPM.replace("VERSION", "2.4.22"))
     site.apply()
     assert answers(site, HOST, site.access()["common"]["password"])
+
+    site.run("destroy", "--yes").ok()
+    assert not (lab.root_of(HOST) / "var/lib/redkeep-endpoint").exists()

@@ -15,7 +15,7 @@ from tests.lab.conftest import LabFactory
 from tests.lab.site import Site, unit
 from tests.live.server_sources import debian_valkey
 from tests.live.servers import downloaded
-from tests.releases.released import RELEASES, Released
+from tests.releases.released import FORMAT_0, RELEASES, WITH_KEYS, Released
 from tests.source_mirror import future_valkey, publish
 
 pytestmark = [pytest.mark.timeout(900)]
@@ -125,7 +125,7 @@ def test_dnf_gets_a_newer_stream_and_shows_repository_errors(fresh_lab: LabFacto
     assert site.apply()["steps"] == []
 
 
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize("commit", [FORMAT_0, WITH_KEYS, RELEASES[-1]])
 def test_released_deployment_keeps_its_package(fresh_lab: LabFactory, tmp_path: Path, commit: str) -> None:
     site = Site.at(fresh_lab(["a11"]), tmp_path)
     site.write(ONE)

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -37,17 +36,6 @@ echo 'deb [trusted=yes] copy:/srv/repository ./' >/etc/apt/sources.list.d/own.li
 
 def through_sudo(site):
     site.run.file.write_text(site.run.file.read_text().replace("root@", "ops@"))
-
-
-@contextmanager
-def busy():
-    loops = [subprocess.Popen(["nice", "sh", "-c", "while :; do :; done"]) for _ in range(os.cpu_count())]
-    try:
-        yield
-    finally:
-        for loop in loops:
-            loop.kill()
-            loop.wait()
 
 
 def test_a_hung_run_is_stopped_and_reported_and_sudo_logs_short_lines(fresh_lab, tmp_path):
@@ -99,7 +87,7 @@ def test_a_private_cluster_gets_nftables_or_goes_without(fresh_lab, tmp_path):
 
 
 def test_a_deployments_life_on_rust_coreutils_and_sudo_rs(tmp_path):
-    with Lab(dict.fromkeys(HOSTS, "ubuntu26"), shared="/mnt/backups") as lab, busy():
+    with Lab(dict.fromkeys(HOSTS, "ubuntu26"), shared="/mnt/backups") as lab:
         site = Site.at(lab, tmp_path)
         offer_flawed(lab, HOSTS, flavor="valkey")
         engine = "engine: {source: package, flavor: valkey}\n"
@@ -113,8 +101,7 @@ def test_a_deployments_life_on_rust_coreutils_and_sudo_rs(tmp_path):
 
         site.access()
         call("SET", "a", "1")
-        for _ in range(5):
-            site.run("backup", "now").ok()
+        site.run("backup", "now").ok()
         site.run("switchover", "--yes").ok()
         first = site.primaries()[0]["host"]
         lab.power_cut(first)

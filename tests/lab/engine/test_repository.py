@@ -65,9 +65,7 @@ def test_a_repository_that_is_stale_slow_or_blocked_is_passed_over(fresh_lab, tm
         assert "download.valkey.io" in lab.exec("a11", "apt-cache madison valkey-server").stdout
 
 
-@pytest.mark.parametrize(
-    ("system", "old_layout"), [("ubuntu24", False), ("ubuntu22", True), ("rocky8", False)]
-)
+@pytest.mark.parametrize(("system", "old_layout"), [("ubuntu22", True), ("rocky8", False)])
 def test_the_life_of_a_repository(fresh_lab, tmp_path, system, old_layout):
     lab = fresh_lab({"a11": system})
     makers, site, other = lab.makers, Site.at(lab, tmp_path / "shop"), Site.at(lab, tmp_path / "blog")

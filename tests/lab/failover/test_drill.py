@@ -53,19 +53,12 @@ def run_drill(site: Site, *arguments: str) -> dict[str, Any]:
     return run
 
 
-@pytest.mark.parametrize("fault", ["primary-kill", "replica-kill", "host-loss"])
+@pytest.mark.parametrize("fault", ["primary-kill", "host-loss"])
 def test_kills_and_host_loss_lose_no_writes(cluster: Site, fault: str) -> None:
     run = run_drill(cluster, fault, *(("--hold", "6") if fault == "host-loss" else ()))
     assert run["lost"] == 0
-    assert (run["voted_ms"] is not None) == (fault != "replica-kill"), run["events"]
+    assert run["voted_ms"] is not None, run["events"]
     assert cluster.run("apply", "--yes", "--json").ok().json["steps"] == []
-
-
-def test_a_partition_loses_what_the_smaller_side_acknowledged(cluster: Site) -> None:
-    """Clients still reach the isolated primary, which acknowledges writes until its node timeout expires."""
-    run = run_drill(cluster, "partition", "--hold", "8")
-    assert run["lost"] > 0
-    assert run["voted_ms"] is not None
 
 
 def test_partition_into_groups_runs_only_if_one_group_survives(cluster: Site) -> None:

@@ -54,15 +54,7 @@ def lose_majority(site: Site, mode: str) -> tuple[str, list[str]]:
     return survivor, gone
 
 
-@pytest.mark.parametrize(
-    ("mode", "new"),
-    [
-        ("sentinel", NEW),
-        ("cluster", NEW),
-        ("sentinel", []),
-        ("cluster", []),
-    ],
-)
+@pytest.mark.parametrize(("mode", "new"), [("sentinel", NEW), ("cluster", [])])
 def test_apply_promotes_the_copies_of_lost_hosts_first(
     fresh_lab: LabFactory, tmp_path: Path, mode: str, new: list[str]
 ) -> None:

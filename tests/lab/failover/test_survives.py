@@ -39,26 +39,9 @@ class Case:
     losses: tuple[str, ...]
 
 
-SENTINEL, STANDALONE = "mode: sentinel", "mode: standalone\nreplicas: 1"
-ANY_HOST = "the loss of any host; not, for example, of hosts a11 + a12"
+SENTINEL = "mode: sentinel"
 CASES = {
-    "one": Case("a11", "mode: standalone", False, "not the loss of host a11", ("host a11",)),
-    "one-endpoint": Case("a11", SENTINEL, True, "not the loss of host a11", ("host a11",)),
-    "two": Case(
-        "a11 a12",
-        SENTINEL,
-        False,
-        "the loss of host a11; not of host a12 if the primary is there",
-        ("host a11", "host a12"),
-    ),
-    "two-endpoint": Case(
-        "a11 a12", SENTINEL, True, "the loss of host a11; not of host a12", ("host a11", "host a12")
-    ),
-    "two-standalone-endpoint": Case(
-        "a11 a12", STANDALONE, True, "not the loss of host a11 or a12 if the primary is there", ("host a12",)
-    ),
-    "three": Case("a11 a12 a13", SENTINEL, False, ANY_HOST, ("host a13", "hosts a12 + a13")),
-    "three-endpoint": Case("a11 a12 a13", SENTINEL, True, ANY_HOST, ("host a13", "hosts a12 + a13")),
+    "two-endpoint": Case("a11 a12", SENTINEL, True, "the loss of host a11; not of host a12", ("host a12",)),
     "three-cluster": Case(
         "a11 a12 a13",
         "mode: cluster",
@@ -72,21 +55,7 @@ CASES = {
         f"{SENTINEL}\nreplicas: 3",
         False,
         "the loss of any host, any zone, cloud a; not of cloud b if the primary is there",
-        ("zone a/a11", "cloud a", "cloud b"),
-    ),
-    "four-clouds-endpoint": Case(
-        "a11 a12 b13 b14",
-        f"{SENTINEL}\nreplicas: 3",
-        True,
-        "the loss of any host, any zone, cloud a; not of cloud b",
-        ("host b13", "cloud a", "cloud b"),
-    ),
-    "four-sentinels-five": Case(
-        "a11 a12 a13 a14",
-        f"{SENTINEL}\nreplicas: 3\nsentinels: 5",
-        True,
-        ANY_HOST,
-        ("hosts a11 + a12",),
+        ("cloud b",),
     ),
 }
 

@@ -83,16 +83,16 @@ class Journey:
             return set(keys) - set(client.scan_iter(count=1000))
 
 
-@pytest.mark.parametrize(("engine", "release"), [("redis", ""), ("valkey", ""), ("redis", WITH_JOBS)])
-def test_one_server_grows_into_an_encrypted_cluster(fresh_lab, tmp_path, engine, release):
+def test_one_server_grows_into_an_encrypted_cluster(fresh_lab, tmp_path):
+    """A release has created the server and its first backup."""
     lab = start(fresh_lab, "iptables", *HOSTS, APPLICATION)
     for host in HOSTS:
         switch_on(lab, host, "iptables")
     site = Site.at(lab, tmp_path)
-    run, journey = site.run, Journey(site, engine)
+    run, journey = site.run, Journey(site, "redis")
     run.environment, run.timeout = {**run.environment, **CREDENTIALS}, 900
     with s3_server(lab, tmp_path), ExitStack() as stack:
-        first = Released.like(run, release) if release else run
+        first = Released.like(run, WITH_JOBS)
         site.write(journey.common + "mode: standalone", only=HOSTS[:1])
         first("apply", "--yes").ok()
         first("cli", "SET", "order", "paid").ok()
@@ -104,7 +104,6 @@ def test_one_server_grows_into_an_encrypted_cluster(fresh_lab, tmp_path, engine,
 
         with journey.application("single"):
             journey.change("mode: sentinel")
-        journey.kill_primary()
         with journey.application("clear"):
             journey.change("mode: sentinel\ntls: both")
         journey.kill_primary()

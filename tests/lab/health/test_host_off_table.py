@@ -92,6 +92,7 @@ CHANGES = [
 DESTROY = Row("destroy --yes", "{absent}", (1,))
 
 
+@pytest.mark.quick
 def test_every_command_has_a_row() -> None:
     root: Any = typer.main.get_command(app)
     commands = {
@@ -124,14 +125,11 @@ def take_away(site: Site, mode: str, fault: str) -> str:
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize("fault", ["replica-off", "primary-off", "frozen"])
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(
+    ("mode", "fault"), [("standalone", "primary-off"), ("sentinel", "replica-off"), ("cluster", "frozen")]
+)
 def test_column(fresh_lab: LabFactory, tmp_path: Path, mode: str, fault: str) -> None:
-    # Each of three hosts would have a primary of a Cluster.
-    shape, hosts = (
-        ("shards: 3\n", (*HOSTS, "a14")) if (mode, fault) == ("cluster", "replica-off") else ("", HOSTS)
-    )
-    site, backup = deploy(fresh_lab, tmp_path, MODES[mode] + shape + "tls: false\n", hosts)
+    site, backup = deploy(fresh_lab, tmp_path, MODES[mode] + "tls: false\n")
     with site.lab.popen(
         site.run.argv("watch"), cwd=tmp_path, env=site.run.variables(), stdout=DEVNULL
     ) as watch:
@@ -162,7 +160,7 @@ def test_column(fresh_lab: LabFactory, tmp_path: Path, mode: str, fault: str) ->
         list(pool.map(fill_cell, LOOKS))
     for row in CHANGES:
         fill_cell(row)
-    assert run_timers(site, *(host for host in hosts if host != absent))
+    assert run_timers(site, *(host for host in HOSTS if host != absent))
 
     (site.lab.thaw if fault == "frozen" else site.lab.power_on)(absent)
     follow_advice(site)

@@ -18,7 +18,7 @@ clients: public
 tls: false
 accept_risk: [clear-text]
 backup: {to: /srv/backups, every: 1h}"""
-MODES = {"cluster": "failover: fast", "sentinel": "failover: fast", "standalone": "replicas: 2"}
+MODES = ("cluster", "sentinel")
 
 
 def screen(site, language):
@@ -35,7 +35,7 @@ def screen(site, language):
 @pytest.mark.parametrize("mode", MODES)
 def test_status_fits_the_screen_while_hosts_are_off(fresh_lab, tmp_path, mode):
     site = Site.at(fresh_lab(HOSTS, shared="/srv/backups"), tmp_path)
-    site.write(f"mode: {mode}\n{MODES[mode]}\n{FILE}")
+    site.write(f"mode: {mode}\nfailover: fast\n{FILE}")
     site.apply()
     site.run("backup", "now").ok()
     for left in (2, 1, 0):

@@ -86,8 +86,8 @@ EXTRAS: dict[str, Extra] = {
     "mariadb": Extra(("mariadb-server",), "systemctl disable mariadb.service"),
     # One layer, because only the topmost list of users is visible.
     "tenants": Extra(
-        ("docker.io", "docker-compose", "iptables", "mariadb-server", "webdis"),
-        "systemctl disable docker.service docker.socket containerd.service mariadb.service; systemctl mask webdis",
+        ("docker.io", "docker-compose", "iptables", "mariadb-server"),
+        "systemctl disable docker.service docker.socket containerd.service mariadb.service",
     ),
     "kernel": Extra(("user-mode-linux", "kmod"), "true"),
     "selinux": Extra(

@@ -38,8 +38,10 @@ def test_a_saving_child_dies_first_and_the_server_goes_on(site):
         server.save()
 
 
-@pytest.mark.parametrize("ending", ["kill -9 $$", "echo MemoryError >&2; exit 1"])
-@pytest.mark.parametrize("programs", [("apt-get", "dnf"), ("dpkg-query", "rpm")])
+@pytest.mark.parametrize(
+    ("programs", "ending"),
+    [(("apt-get", "dnf"), "echo MemoryError >&2; exit 1"), (("dpkg-query", "rpm"), "kill -9 $$")],
+)
 def test_a_failed_package_query_is_no_empty_answer(site, programs, ending):
     program = site.lab.root_of("a11") / "usr/local/bin" / programs[site.lab["a11"].distribution == "rocky8"]
     assert site.run("update", "--yes", "--json").json["unread"] == []
@@ -53,6 +55,7 @@ def test_a_failed_package_query_is_no_empty_answer(site, programs, ending):
     assert "nothing to install" not in result.text
 
 
+@pytest.mark.parametrize("site", ["bookworm"], indirect=True)
 def test_two_deployments_share_the_memory(site, tmp_path):
     whole = site.status()["nodes"][0]["limit_bytes"]
     second = Site.at(site.lab, tmp_path)

@@ -103,9 +103,6 @@ def test_an_address_that_means_another_server_at_the_proxy_is_refused(fresh_lab,
     ("hosts", "command", "program", "more"),
     [
         pytest.param(
-            ["a11"], "redis-server --notify-keyspace-events Ex", None, {}, id="one-host-no-password"
-        ),
-        pytest.param(
             ["a11", "a12", "a13"], SERVER, "redis-8", {"ports": ["6379:6379"]}, id="three-hosts-by-copy"
         ),
         pytest.param(["a12"], "valkey-server --save '' --timeout 70", "valkey", {}, id="elsewhere"),
@@ -124,7 +121,7 @@ def test_five_commands_and_one_edit(fresh_lab, tmp_path, hosts, command, program
     )
     before = [shop.cli(*["-a", password] * bool(password), "CONFIG GET", name).split() for name in names]
     (lab.root_of("a11") / "srv/shop/settings.yml").write_text("redis:\n  url: redis://redis:6379/0\n")
-    options = [word for host in hosts if hosts != ["a11"] for word in ("--host", lab[host].ssh)]
+    options = [word for host in hosts for word in ("--host", lab[host].ssh)]
     options += ["--backup", "/mnt/backups"] * (len(hosts) > 1)
 
     site.run("init", "--from", f"docker://{lab['a11'].ssh}/redis", *options).ok()

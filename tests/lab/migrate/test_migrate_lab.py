@@ -23,16 +23,10 @@ STANDALONE = "mode: standalone\nengine: {flavor: redis, source: package}\naccept
 CLUSTER = "mode: cluster\nengine: {flavor: redis, source: package}\nreplicas: 0\naccept_risk: true\n"
 
 
-@pytest.mark.parametrize(
-    "text",
-    [pytest.param(STANDALONE, id="standalone"), pytest.param(CLUSTER, id="cluster")],
-)
-def test_a_server_in_a_private_network_moves_to_another_host(
-    fresh_lab: LabFactory, tmp_path: Path, text: str
-) -> None:
+def test_a_server_in_a_private_network_moves_to_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(["a11", "a12"])
     site = Site.at(lab, tmp_path)
-    site.write(text, only=["a12"])
+    site.write(CLUSTER, only=["a12"])
     assert site.apply()["verified"]["ok"]
     private = lab["a11"].private
     lab.exec("a11", "apt-get -qq update && apt-get -qq install -y redis-server", timeout=120)
@@ -53,7 +47,7 @@ def test_a_server_in_a_private_network_moves_to_another_host(
     assert "OK" in lab.exec("a11", f"{client} SET key:1 other").stdout
     site.run("migrate", "--cut-over", *options).ok()
     site.run("migrate", "--finish", *options).ok()
-    assert site.apply()["changed"] is (text == CLUSTER)  # the other servers join
+    assert site.apply()["changed"] is True  # the other servers join
     assert site.apply()["changed"] is False
 
 
@@ -162,12 +156,11 @@ def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFact
 @pytest.mark.parametrize(
     ("mode", "steps", "lost", "way_out"),
     [
-        ("sentinel", [""], "a13", "migrate --cancel"),
         ("cluster", ["--copy"], "a13", "migrate --cancel"),
         ("cluster", ["", "--cut-over"], "a13", "migrate --finish"),
         ("sentinel", [""], "a11", "destroy"),
     ],
-    ids=["cancel", "cancel-copy", "finish", "destroy"],
+    ids=["cancel-copy", "finish", "destroy"],
 )
 def test_a_lost_host_and_a_lost_folder_are_no_dead_end(
     fresh_lab: LabFactory, tmp_path: Path, mode: str, steps: list[str], lost: str, way_out: str

@@ -16,13 +16,10 @@ from .test_modules_lab import COMMON, NODE, PACKAGE, first_problem, restart_with
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(600)]
 
 CLUSTER = "mode: cluster\nreplicas: 0\n"
-ENGINES = {"package": "source: package"} | {
-    each: f"flavor: {each}, source: bundled" for each in ("valkey", "redis")
-}
-each_engine = pytest.mark.parametrize("engine", ENGINES.values(), ids=ENGINES)
+ENGINES = {"package": "source: package", "valkey": "flavor: valkey, source: bundled"}
 
 
-@each_engine
+@pytest.mark.parametrize("engine", ENGINES.values(), ids=ENGINES)
 def test_a_fourth_shard_gets_keys_of_modules_under_writes(fresh_lab, tmp_path, engine):
     text = COMMON + CLUSTER + f"engine: {{{engine}}}\nmodules: [json]\n"
     site = deployed(lab := fresh_lab(["a11"]), tmp_path, text, {JSON: None})
@@ -91,9 +88,8 @@ def test_modules_that_were_loaded_by_hand_stop_moves(fresh_lab, tmp_path):
     site.run("apply", "--yes").error(4, "a11:6382 lacks the module ft")
 
 
-@each_engine
-def test_salvage_keeps_the_data_of_modules_and_kept_names_it(fresh_lab, tmp_path, engine):
-    text = SINGLE.replace("source: package", engine) + "persistence: aof\nmodules: [json]"
+def test_salvage_keeps_the_data_of_modules_and_kept_names_it(fresh_lab, tmp_path):
+    text = SINGLE + "persistence: aof\nmodules: [json]"
     site, node = deployed(fresh_lab(["a11"]), tmp_path, text, {JSON: None}), "a11:6379"
     for command in ("NOTE.SET base 1", "NOTE.LABEL first", "BGREWRITEAOF"):
         send(site, command, node)

@@ -16,7 +16,7 @@ from tests.looks import look_in_lab
 
 pytestmark = pytest.mark.timeout(1200)
 
-MODES = {"sentinel": "replicas: 2", "standalone": "replicas: 2", "cluster": "shards: 3\nreplicas: 1"}
+MODES = {"sentinel": "replicas: 2", "cluster": "shards: 3\nreplicas: 1"}
 
 
 class Poor:
@@ -95,6 +95,7 @@ def test_rolling_restart_is_shown_as_running_and_needs_no_full_sync(poor):
     assert poor.full_syncs() == before
 
 
+@pytest.mark.parametrize("poor", ["sentinel"], indirect=True)
 def test_full_sync_is_shown_with_its_progress(poor):
     _, replica = poor.pair()
     host, port = replica.split(":")

@@ -166,12 +166,11 @@ def test_todays_code_restores_a_released_backup_with_modules(fresh_lab: LabFacto
     assert read(site) == {"released"}
 
 
-@pytest.mark.parametrize("source", ["wheel", "git"])
-def test_todays_code_restores_a_second_that_the_last_release_stored(source, fresh_lab, tmp_path):
+def test_todays_code_restores_a_second_that_the_last_release_stored(fresh_lab, tmp_path):
     lab = fresh_lab(["a11"])
     site = Site.at(lab, tmp_path)
     site.run.environment = {**site.run.environment, **CREDENTIALS}
-    run = Installed.of(site.run, source, tmp_path / "installed")
+    run = Installed.of(site.run, "wheel", tmp_path / "installed")
     old = Released.like(site.run, RELEASES[-1])
     with s3_server(lab, tmp_path):
         site.write(f"mode: standalone\nreplicas: 0\npersistence: rdb+aof\n{COMMON}{BACKUP}")

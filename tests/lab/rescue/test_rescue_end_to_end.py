@@ -73,19 +73,10 @@ def fill(client: Any) -> None:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(
-    ("make", "state"),
-    [
-        pytest.param(ext4, "clean", id="ext4"),
-        pytest.param(xfs, "crashed", id="lvm-xfs-qcow2"),
-    ],
-)
-def test_services_are_rebuilt_from_a_disk_image(
-    fresh_lab: LabFactory, tmp_path: Path, make: Any, state: str
-) -> None:
+def test_services_are_rebuilt_from_a_disk_image(fresh_lab: LabFactory, tmp_path: Path) -> None:
     disks.need("redis-server", "mariadbd", "mariadb")
-    make_compromised(tmp_path / "root", state)
-    image = make(tmp_path / "root", tmp_path)
+    make_compromised(tmp_path / "root", "crashed")
+    image = xfs(tmp_path / "root", tmp_path)
     image_digest = disks.sha256_of(image)
     lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path / "desk")
@@ -109,8 +100,8 @@ def test_services_are_rebuilt_from_a_disk_image(
 
     # MySQL: dump, then load into Debian's MariaDB on the new host
     dumped = run("rescue", "mysql", "bundle", "--out", "dump")
-    assert dumped.status == (0 if state == "clean" else 1), dumped.transcript
-    load_dump(lab, run.folder / "dump", "data" if state == "clean" else "uncertain")
+    assert dumped.status == 1, dumped.transcript
+    load_dump(lab, run.folder / "dump", "uncertain")
 
     # nginx: with the planned configuration, and the rescued picture
     set_up_nginx(lab, run.folder)

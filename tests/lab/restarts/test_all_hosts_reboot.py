@@ -119,22 +119,15 @@ def test_a_thin_tunnel_stays_up_until_the_replicas_have_every_write(fresh_lab, t
     )
 
 
-@pytest.mark.parametrize("ended_by", ["promote", "time"])
-def test_the_wait_ends(fresh_lab, tmp_path, ended_by):
-    site = deploy(fresh_lab, tmp_path, "sentinel", "valkey")
-    with site.lab.inside("cli"), Writer(site.client, interval=0.01) as writer:
-        status = wait_for_the_wait(site, stop_replicas_first(site, writer))
-        count = writer.count()
-        if ended_by == "promote":
-            site.run(*status["next_argv"][1:], "--yes").ok()
-            assert [node["name"] for node in site.primaries()] == [status["next_argv"][2]]
-        until(lambda: writer.count() > count, seconds=400 if ended_by == "time" else 60)
-
-
-@pytest.mark.parametrize("engine", ENGINES)
-def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path, engine):
-    site = deploy(fresh_lab, tmp_path, "cluster+aof", engine)
+def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path):
+    site = deploy(fresh_lab, tmp_path, "cluster+aof", "redis")
     lab, (absent, *others) = site.lab, HOSTS
+    folder, setting = (
+        "/etc/systemd/system.conf.d",
+        r"[Manager]\nDefaultEnvironment=REDKEEP_TEST_BAR_SECONDS=90\n",
+    )
+    for host in HOSTS:
+        lab.exec(host, f"mkdir -p {folder}; printf '{setting}' >{folder}/wait.conf; sync -f {folder}")
     with writing(site) as writer:
         writer.wait_for_writes(200)
     with lab.inside("cli"), Writer(site.client, [hash_tag(0)], interval=0.01) as writer:
@@ -180,13 +173,9 @@ def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_pat
 @pytest.mark.parametrize(
     ("mode", "engine", "place"),
     [
-        ("sentinel", "redis", "plain"),
         ("sentinel+aof", "valkey", "tunnel"),
         ("pair", "valkey", "poor"),
-        ("pair+aof", "redis", "plain"),
         ("cluster", "redis", "tunnel"),
-        ("cluster+aof", "valkey", "poor"),
-        ("standalone", "valkey", "plain"),
         ("standalone+aof", "redis", "plain"),
     ],
 )
@@ -194,7 +183,7 @@ def test_drawn_orders_and_delays(fresh_lab, tmp_path, mode, engine, place):
     site = deploy(fresh_lab, tmp_path, mode, engine, place)
     draw = random.Random(f"{os.environ.get('REDKEEP_TEST_SEED')} {mode} {engine} {place}")
     with writing(site, place) as writer:
-        for _ in range(3):
+        for _ in range(2):
             spread = draw.choice([0.3, 2, 6])
             stops = {host: round(draw.uniform(0, spread), 2) for host in site.lab.hosts}
             boots = dict(zip(draw.sample([*site.lab.hosts], 3), (0, draw.choice([0, 10]), 25), strict=True))

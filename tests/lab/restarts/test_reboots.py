@@ -1,4 +1,4 @@
-"""``restart --reboot``, also after one server has become a Sentinel deployment."""
+"""``restart --reboot``."""
 
 from itertools import takewhile
 from subprocess import PIPE
@@ -39,18 +39,12 @@ echo 10 >/usr/local/till
 """
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_each_host_reboots_once_and_apply_continues(fresh_lab, tmp_path, mode):
+def test_each_host_reboots_once_and_apply_continues(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path)
-    site.write(
-        f"mode: {'cluster' if mode == 'cluster' else 'standalone'}\n{COMMON}",
-        only=HOSTS[: 3 if mode == "cluster" else 1],
-    )
+    site.write(f"mode: cluster\n{COMMON}")
     site.apply()
     site.run("cli", "SET", "order", "paid").ok()
-    site.write(f"mode: {mode}\n{COMMON}")
-    assert "restart" not in {step["action"] for step in site.apply()["steps"]}
 
     def boots():
         return {lab.exec(host, "cat /proc/sys/kernel/random/boot_id").stdout for host in HOSTS}

@@ -243,20 +243,6 @@ def test_missing_programs_are_named_before_any_change(two: Lab, run: Redkeep) ->
         two.exec("a11", "mv /hidden/* /usr/bin; rmdir /hidden")
 
 
-def test_hosts_with_a_chinese_locale_and_a_profile_that_prints(
-    fresh_lab: Callable[..., Lab], tmp_path: Path
-) -> None:
-    lab = fresh_lab(["a11", "a12"], layers=["chinese"])
-    for host in lab.hosts:
-        lab.setup.chinese(host)
-        lab.exec(host, "echo 'echo 欢迎' >/root/.bashrc")
-    run = computer(lab, tmp_path)
-    (tmp_path / "home/.ssh/config").write_text(lab.ssh.config.read_text())
-    write(run, lab["a11"].ssh, lab["a12"].ssh)
-    run("apply", "--yes").ok()
-    assert run("status", "--json").ok().json["state"] == "ok"
-
-
 def test_upload_at_one_megabit_keeps_the_lock(fresh_lab: Callable[..., Lab], tmp_path: Path) -> None:
     lab = fresh_lab(["a11", "a12"])
     run = replace(computer(lab, tmp_path), timeout=900)

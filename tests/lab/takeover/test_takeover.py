@@ -26,7 +26,6 @@ pytestmark = pytest.mark.timeout(900)
 
 PASSWORD = {"REDKEEP_PASSWORD": WEAK_PASSWORD}
 ENGINES = [
-    pytest.param("bookworm", "redis", id="redis-7.0"),
     pytest.param("trixie", "valkey", id="valkey-8.1"),
     pytest.param("bullseye", "redis", id="redis-6.0"),
 ]

@@ -1,9 +1,8 @@
-"""What ``init`` chooses on each system, and that a window then installs a fix without a compiler."""
+"""What ``init`` chooses on Ubuntu, and that a window then installs a fix without a compiler."""
 
 import pytest
 
 from tests.lab.alerts.alerted import ALERTS, alerted
-from tests.lab.images.repackaged import FIXED, NEWER_RPM, offer_flawed, publish
 from tests.lab.site import NAME
 from tests.lab.window.windows import HOSTS, await_message, logs, window
 
@@ -15,27 +14,13 @@ def _offer_fix(hosts, system):
     lab = hosts.site.lab
     if system == "ubuntu26":
         return lab.ubuntu.publish_fix(system, "valkey")
-    if system == "rocky8":
-        hosts.on_all(NEWER_RPM)
-        return "2.el8"
-    if system == "bookworm":
-        offer_flawed(lab, HOSTS)
-        publish(lab, HOSTS, FIXED)
-        return f"-{FIXED}"
     lab.makers.publish("9.1.6")
-    return "9.1.6-1." + ("jammy" if system == "ubuntu22" else "noble")
+    return "9.1.6-1.noble"
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
-    ("system", "engine"),
-    [
-        ("ubuntu22", "valkey repository"),
-        ("ubuntu24", "valkey repository"),
-        ("ubuntu26", "valkey package"),
-        ("bookworm", "redis package"),
-        ("rocky8", "redis package"),
-    ],
+    ("system", "engine"), [("ubuntu24", "valkey repository"), ("ubuntu26", "valkey package")]
 )
 def test_the_defaults_and_a_window_install_a_fix(fresh_lab, tmp_path, system, engine):
     lab = fresh_lab(dict.fromkeys(HOSTS, system))

@@ -76,9 +76,8 @@ def update(site):
     return [(step["action"], step["node"] or step["host"]) for step in result["steps"]]
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_one_alert_and_one_command_end_a_flaw(fresh_lab, tmp_path, mode):
-    site = flawed(fresh_lab, tmp_path, f"mode: {mode}\ntls: true\n" + PACKAGE % "")
+def test_one_alert_and_one_command_end_a_flaw(fresh_lab, tmp_path):
+    site = flawed(fresh_lab, tmp_path, "mode: cluster\ntls: true\n" + PACKAGE % "")
     assert findings(site)["version-end-of-life"]["severity"] == "error"
     publish(site.lab, HOSTS, FIXED)
     site.lab.exec("a12", "apt-get update -q")

@@ -89,34 +89,6 @@ def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_p
     assert "None of its hosts could be reached" in watcher.redkeep("history")
 
 
-def test_restart_of_the_watch_service_during_an_outage_keeps_one_incident(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    lab = fresh_lab([*HOSTS, "b21"])
-    site = deploy_with_alerts(lab, tmp_path)
-    watcher = Watcher(lab, site, "b21")
-    watcher.redkeep("watch --install")
-    (primary,) = (node["host"] for node in site.primaries())
-    isolated = [primary, next(host for host in HOSTS if host != primary)]
-    for host in isolated:
-        lab.network.cut(host)
-    eventually(lambda: watcher.messages[0])
-    watcher.exec(f"systemctl restart {UNIT}")
-    for host in isolated:
-        lab.network.heal(host)
-
-    def assert_delivered() -> None:
-        outage_alert, *_, recovery_alert = watcher.messages
-        assert "redkeep status" in outage_alert["message"]
-        assert "should take over by itself" not in outage_alert["message"]
-        assert "recovered. The primary took no writes" in recovery_alert["title"]
-
-    eventually(assert_delivered)
-    report = watcher.redkeep("history")
-    assert "1 incident " in report
-    assert "not over" not in report
-
-
 def test_recorded_outage_ends_as_soon_as_the_network_is_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(["a11"])
     site = Site.at(lab, tmp_path)

@@ -35,8 +35,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(2400)]
 UNITS = f"ls /etc/systemd/system /etc/systemd/system/*.wants {BASE}/bin | grep window"
 
 
-@pytest.mark.parametrize("manager", ["apt", "dnf"])
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+@pytest.mark.parametrize(("mode", "manager"), [("sentinel", "dnf"), ("cluster", "apt")])
 def test_a_package_a_library_and_a_reboot_reach_all_hosts(fresh_lab, tmp_path, mode, manager):
     is_apt = manager == "apt"
     lab = fresh_lab(HOSTS if is_apt else dict.fromkeys(HOSTS, "rocky8"))

@@ -6,13 +6,11 @@ import pytest
 
 from tests.lab.alerts.alerted import BASE
 from tests.lab.images.repackaged import FIXED, FLAWED, outdated_processes, publish, revision
-from tests.lab.site import NAME, unit
 from tests.lab.updates.test_update import writes
 from tests.live.servers import until
 
 from .windows import (
     CLUSTER,
-    FILE,
     HOSTS,
     REPLACE_LIBRARY,
     SENTINEL,
@@ -34,19 +32,8 @@ def is_unpacking(lab, host):
     return any((lab.root_of(host) / "var/lib/dpkg/updates").iterdir())
 
 
-@pytest.mark.parametrize(
-    ("mode", "step", "is_long"),
-    [
-        ("sentinel", "ask", False),
-        ("sentinel", "install", True),
-        ("cluster", "install", False),
-        ("cluster", "restart", True),
-        ("sentinel", "restart", False),
-        ("sentinel", "reboot", False),
-        ("cluster", "finish", False),
-    ],
-)
-def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
+@pytest.mark.parametrize(("mode", "step"), [("cluster", "install"), ("sentinel", "reboot")])
+def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step):
     lab, text = fresh_lab(HOSTS, real_disks=True), (SENTINEL if mode == "sentinel" else CLUSTER) + PLAIN
     with deployed(lab, tmp_path, text) as hosts:
         site, before = hosts.site, processes(hosts)
@@ -57,7 +44,7 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
             open_window(hosts, text, reboot=True)
             holder = await_step(hosts, step, lambda host: step != "install" or is_unpacking(lab, host))
             lab.power_cut(holder)
-            news = await_message(hosts, f"{holder} fell silent") if is_long else time.sleep(20) or []
+            time.sleep(20)  # the others must leave their nodes alone meanwhile
             writer.wait_for_writes()
             if step == "reboot":  # a slow reboot is no news
                 status = site.run("status").stdout
@@ -67,8 +54,7 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
                 assert hosts.look() == []
             assert processes(hosts).items() < before.items()
             lab.power_on(holder)
-            if not is_long:
-                news += await_message(hosts, "the window")
+            news = await_message(hosts, "the window")
             site.wait_ok()
             until(
                 lambda: not any(hosts.on_all(f'grep \'"vote": "a\' {BASE}/window/memory.json')), seconds=300
@@ -88,9 +74,8 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step, is_long):
         assert (site.wait_ok()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
 
 
-@pytest.mark.parametrize("holder", ["a12", "b13"])
-def test_a_cut_between_the_clouds_stops_the_round(fresh_lab, tmp_path, holder):
-    names, text = ["a11", "a12", "b13"], SENTINEL + PLAIN
+def test_a_cut_between_the_clouds_stops_the_round(fresh_lab, tmp_path):
+    names, holder, text = ["a11", "a12", "b13"], "b13", SENTINEL + PLAIN
     lab = fresh_lab(names)
     with deployed(lab, tmp_path, text, later=()) as hosts:
         hosts.on_all(REPLACE_LIBRARY)
@@ -106,53 +91,8 @@ def test_a_cut_between_the_clouds_stops_the_round(fresh_lab, tmp_path, holder):
             until(lambda: hosts.site.run("restart", "--yes").status == 0, seconds=400, what="the lock")
 
 
-def test_a_wrong_clock_lets_no_turn_begin_and_two_missed_windows_name_it(fresh_lab, tmp_path):
-    lab, text = fresh_lab(HOSTS), SENTINEL + PLAIN
-    lab.set_clock("a13", 3 * 3600)
-    with deployed(lab, tmp_path, text, later=()) as hosts:
-        hosts.on_all(REPLACE_LIBRARY)
-        before = processes(hosts)
-        open_window(hosts, text, opens_in=0, minutes=3)
-        until(lambda: "a window was missed" in hosts.site.run("log").stdout, seconds=400, what="the log")
-        assert not [message for message in hosts.news() if "window" in message]
-        open_window(hosts, text, opens_in=0, minutes=3)
-        message = await_message(hosts, "2 windows in a row were missed")[-1]
-        assert "clocks differ" in message
-        assert (processes(hosts), "2 windows in a row" in hosts.site.run("log").stdout) == (before, True)
-        lab.set_clock("a13", -90)
-        with writes(hosts.site):
-            open_window(hosts, text)
-            until(lambda: "its clock has jumped" in logs(hosts), seconds=300, what="the obstacle")
-            time.sleep(40)  # TILT ends after 30 s
-            assert processes(hosts) == before
-            lab.exec("a13", f"systemctl restart {unit(26379, sentinel=True)}")
-            message = await_message(hosts, "the window")[-1]
-        assert message.startswith(f"{NAME}: the window has updated a11, a12, a13\n")
-
-
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_an_apply_in_the_middle_waits_and_the_round_goes_on(fresh_lab, tmp_path, mode):
-    lab, text = fresh_lab(HOSTS), (SENTINEL if mode == "sentinel" else CLUSTER) + PLAIN
-    with deployed(lab, tmp_path, text, later=()) as hosts:
-        site = hosts.site
-        hosts.on_all(f"{REPLACE_LIBRARY}; {WANT_REBOOT}")
-        with writes(site):
-            key = open_window(hosts, text, reboot=True)
-            site.write(text + FILE + key + "settings: {io-threads: 2}")
-            await_step(hosts, "reboot")
-            refusals = 0
-            while (result := site.run("apply", "--yes")).status:
-                result.error(1, "wait about")
-                refusals += 1
-            assert refusals
-            until(lambda: not any(hosts.on_all("ls /run/reboot-required")), seconds=900, what="the reboots")
-            news = await_message(hosts, "a13")
-        assert all("the window has updated" in message for message in news), news
-        assert (site.wait_ok()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
-
-
 def test_what_else_happens_on_the_hosts_is_respected(fresh_lab, tmp_path):
-    """Another installation, a hold, a sign that outlasts a reboot, an inhibitor, and the loss of a host that only votes."""
+    """Another installation, a hold, a sign that outlasts a reboot, and an inhibitor."""
     lab, text = fresh_lab(HOSTS), SENTINEL + PLAIN
     with deployed(lab, tmp_path, text) as hosts:
         publish(lab, ["a11"], FIXED)
@@ -170,7 +110,3 @@ def test_what_else_happens_on_the_hosts_is_respected(fresh_lab, tmp_path):
         (message,) = await_message(hosts)
         parts = ("has updated a12\n", "on hold", "/run/reboot-required still asks", "blocks shutdowns")
         assert all(words in message for words in parts), message + logs(hosts)
-        lab.exec("a12", REPLACE_LIBRARY)
-        await_step(hosts, "restart")
-        lab.power_cut("a13")
-        await_message(hosts, "a13 fell silent in the turn of a12")

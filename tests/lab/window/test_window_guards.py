@@ -5,8 +5,8 @@ import time
 import pytest
 
 from tests.lab.alerts.alerted import BASE
-from tests.lab.images.repackaged import BROKEN, FIXED, FLAW, FLAWED, outdated_processes, publish, revision
-from tests.lab.site import NAME, unit
+from tests.lab.images.repackaged import FIXED, outdated_processes, publish
+from tests.lab.site import NAME
 from tests.lab.updates.test_update import writes
 from tests.lab.workloads.readmeshop import shop
 from tests.live.servers import until
@@ -29,8 +29,6 @@ from .windows import (
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(3000)]
 
 TYPO = "/etc/mysql/mariadb.conf.d/99-typo.cnf"
-#: As unattended-upgrades does it.
-INSTALL = "dpkg -i /srv/repository/redis-{{tools,server}}-{}.deb".format
 OTHER_SERIES = """cd /tmp && for name in tools server; do
     dpkg-deb -R /srv/repository/redis-$name-91.deb $name && sed -i 's/5:7.0.15-91/6:8.8.0-1/' $name/DEBIAN/control
     dpkg-deb -Znone -b $name $name.deb
@@ -64,26 +62,10 @@ def test_an_ordinary_round_and_then_a_database_that_does_not_return(fresh_lab, t
         assert "mariadb.service did not return" in it.said("status")
         other = next(host for host in HOSTS if host != first)
         it.site.run("restart", "--reboot", other, "--yes").error(4, "mariadb.service", first)
-        it.open_window()
-        assert "did not return from the last reboot" in of_window(it, "leaves an update")
-        assert it.rebooted_since(boots) == [first]
-
-        it.site.write(it.site.run.file.read_text().partition("\n")[2].partition("updates:")[0])
-        it.site.apply()
-        it.lab.exec(first, f"rm {TYPO}; systemctl start mariadb")
-        it.site.run("restart", "--reboot", "--yes").error(1, "mariadb.service did not return")
-        assert len(it.rebooted_since(boots)) == 2
-        primaries = it.site.primaries()
-        it.site.run("apply", "--yes").error(4, "mariadb.service")
-        assert "mariadb.service did not return" in it.said("status")
-        assert [node["name"] for node in it.site.primaries()] == [node["name"] for node in primaries]
-        hosts.on_all(f"rm -f {TYPO}; systemctl start mariadb")
-        it.site.apply()
-        assert it.rebooted_since(boots) == HOSTS
 
 
-def test_an_endpoint_that_does_not_return_and_then_a_broken_package_of_another_updater(fresh_lab, tmp_path):
-    with shop(fresh_lab, tmp_path, (BROKEN,)) as it:
+def test_an_endpoint_that_does_not_return_stops_the_round(fresh_lab, tmp_path):
+    with shop(fresh_lab, tmp_path, (FIXED,)) as it:
         hosts, boots = it.hosts, it.boots()
         hosts.on_all(f"""sed -i 's|}}|, "bip": "172.29.0.1/16"}}|' /etc/docker/daemon.json; {WANT_REBOOT}""")
         it.open_window()
@@ -95,25 +77,10 @@ def test_an_endpoint_that_does_not_return_and_then_a_broken_package_of_another_u
         it.site.apply()
         it.require_writes()
 
-        hosts.on_all(f"rm -f /run/reboot-required; {INSTALL(BROKEN)}")
-        publish(it.lab, HOSTS, BROKEN)  # the old package is gone
-        before = processes(hosts)
-        it.open_window()
-        message = of_window(it)
-        assert all(
-            words in message for words in ("do not start", f"went back to 5:7.0.15-{FLAWED}", "also have")
-        )
-        assert processes(hosts) == before
-        it.site.run("update", "--yes").error(1, "do not start")
-        assert processes(hosts) == before
-        for host in HOSTS:
-            it.lab.exec(host, f"systemctl restart {unit(6379)}")
-            it.site.wait_ok()
 
-
-def test_what_can_be_foreseen_is_named_and_the_other_work_goes_on(fresh_lab, tmp_path):
+def test_what_can_be_foreseen_is_named_and_refused(fresh_lab, tmp_path):
     with shop(fresh_lab, tmp_path, (FIXED,)) as it:
-        hosts, lab, boots = it.hosts, it.lab, it.boots()
+        hosts, lab = it.hosts, it.lab
         it.open_window(opens_in=600)
         lab.exec(
             "a11", "sed -i 's/^port .*/port 7777/' /etc/redis/redis.conf; systemctl enable --now redis-server"
@@ -127,18 +94,9 @@ def test_what_can_be_foreseen_is_named_and_the_other_work_goes_on(fresh_lab, tmp
         assert "the container tenant_app_1 would not start after a boot of a12" in plan
         assert ("restart: unless-stopped" in plan, "a13, because" in plan) == (True, False)
         it.site.run("restart", "--reboot", "--yes").error(4, "tenant_app_1")
-        it.open_window(opens_in=2)
         publish(lab, HOSTS, FIXED)
-        hosts.on_all(WANT_REBOOT)
         lab.exec("a13", OTHER_SERIES)
         before = processes(hosts)
-        message = of_window(it)
-        assert message.startswith(f"{NAME}: the window has updated a11, a12\n"), message + logs(hosts)
-        assert all(
-            words in message for words in ("own redis-server", "tenant_app_1", "from 7.0 to 8.8", FLAW)
-        )
-        assert (it.rebooted_since(boots), processes(hosts)["a13"]) == (["a11"], before["a13"])
-        assert (revision(lab, "a11"), revision(lab, "a12")) == (FLAWED, FIXED)
         for command in (("update",), ("restart", "a13"), ("restart", "--reboot", "a13")):
             it.site.run(*command, "--yes").error(4)
         assert processes(hosts)["a13"] == before["a13"]

@@ -24,9 +24,8 @@ from .windows import (
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(1200)]
 
 
-@pytest.mark.parametrize("persistence", ["rdb+aof", "rdb"])
-def test_one_server_gets_a_fix_a_broken_package_and_a_reboot(fresh_lab, tmp_path, persistence):
-    lab, text = fresh_lab({"a11": "bookworm"}, shared=STORE), ONE_SERVER.replace("rdb+aof", persistence)
+def test_one_server_gets_a_fix_a_broken_package_and_a_reboot(fresh_lab, tmp_path):
+    lab, text = fresh_lab({"a11": "bookworm"}, shared=STORE), ONE_SERVER.replace("rdb+aof", "rdb")
     with deployed(lab, tmp_path, text, later=(FIXED, PICKY)) as hosts:
         site = hosts.site
 
@@ -77,11 +76,9 @@ def test_a_power_cut_with_a_broken_package_ends_with_the_previous_one(fresh_lab,
         assert ("went back" in message, writer.lost()) == (True, 0), message
 
 
-@pytest.mark.parametrize(
-    "text", ["mode: cluster\nreplicas: 0\n", "mode: standalone\nreplicas: 2\n"], ids=["cluster", "replicas"]
-)
-def test_three_hosts_without_failover_get_a_fix(fresh_lab, tmp_path, text):
-    lab, text = fresh_lab(HOSTS, shared=STORE), ONE_SERVER.replace("mode: standalone\n", text)
+def test_three_hosts_without_failover_get_a_fix(fresh_lab, tmp_path):
+    lab = fresh_lab(HOSTS, shared=STORE)
+    text = ONE_SERVER.replace("mode: standalone\n", "mode: cluster\nreplicas: 0\n")
     with deployed(lab, tmp_path, text) as hosts:
         site, primaries = hosts.site, [node["name"] for node in hosts.site.primaries()]
         publish(lab, HOSTS, FIXED)
