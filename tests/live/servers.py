@@ -188,10 +188,11 @@ def _wait_for_port(process: subprocess.Popen[bytes], port: int, folder: Path) ->
 TIMEOUT_FACTOR = 5
 
 
-def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = "") -> Any:
+def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = "", pause: float = 0.25) -> Any:
     """Waits until ``condition`` returns a true value, and returns that value. Ignores connection and server errors.
 
-    ``seconds`` is the time limit for an idle machine. The actual limit is ``TIMEOUT_FACTOR`` times longer.
+    ``seconds`` is the time limit for an idle machine. The actual limit is ``TIMEOUT_FACTOR`` times longer. Give a
+    longer ``pause`` between two tries if the condition runs a command.
     """
     started, last_error = time.monotonic(), None
     while (waited := time.monotonic() - started) < seconds * TIMEOUT_FACTOR:
@@ -201,7 +202,7 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
         except redis.RedisError as error:
             last_error = error
         # Long waits poll less often, to leave the CPU to other tests.
-        time.sleep(min(0.02 + waited / 10, 0.25))
+        time.sleep(min(0.02 + waited / 10, pause))
     raise AssertionError(
         f"not within {seconds * TIMEOUT_FACTOR:g} s: {what or condition}; last error: {last_error}"
     )

@@ -69,7 +69,7 @@ def run_settings(site: Site, account: str, code: str) -> str:
     ).stdout
 
 
-@pytest.fixture(scope="module", params=BUILDS, ids=str)
+@pytest.fixture(scope="module", params=[VALKEY, REDIS_6_2], ids=str)
 def site(request, tmp_path_factory) -> Iterator[Site]:
     yield from site_with(
         tmp_path_factory.mktemp("accounts"), "sentinel", 2, "replicas: 1\n" + ACCOUNTS, request.param
@@ -306,6 +306,7 @@ def test_init_from_writes_accounts(tmp_path: Path) -> None:
         (OFF, "no application can log in"),
     ],
 )
+@pytest.mark.quick
 def test_bad_accounts_are_refused(text: str, words: str, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run.write(f"mode: sentinel\nhosts: [local]\n{text}\n")

@@ -78,10 +78,10 @@ def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)  # type: ignore[arg-type]
 
 
-@pytest.fixture(params=["standalone", "sentinel", "cluster"])
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ExpiringSite]:
-    mode = request.param
+@pytest.fixture
+def site(mode: str, failover: str, tmp_path: Path) -> Iterator[ExpiringSite]:
     deployed = ExpiringSite(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
+    deployed.failover = failover
     deployed.write("tls: true\n" + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n"))
     try:
         deployed.run("apply", "--yes").ok()
@@ -104,6 +104,7 @@ def is_linked_and_has_all_keys(site: ExpiringSite) -> bool:
     return site.linked() and values == [str(number).encode() for number in range(KEY_COUNT)]
 
 
+@pytest.mark.parametrize(("mode", "failover"), [("sentinel", "")])
 def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
     fill(site)
     site.expire_certificates()
@@ -111,12 +112,11 @@ def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
     with pytest.raises((redis.RedisError, redis.exceptions.RedisClusterException)):
         site.application().get("key:0")
     until(lambda: not site.linked(), what="broken replication links")
-    if site.mode != "standalone":
-        node_folder = Path(site.admin(site.port).config_get("dir")["dir"]).parent
-        result = subprocess.run(
-            [node_folder.parent / "bin/switchover", node_folder], capture_output=True, text=True, check=True
-        )
-        assert "certificates are not accepted" in result.stderr  # no switchover before the primary stops
+    node_folder = Path(site.admin(site.port).config_get("dir")["dir"]).parent
+    result = subprocess.run(
+        [node_folder.parent / "bin/switchover", node_folder], capture_output=True, text=True, check=True
+    )
+    assert "certificates are not accepted" in result.stderr  # no switchover before the primary stops
 
     site.apply()
     assert is_linked_and_has_all_keys(site)
@@ -128,6 +128,9 @@ def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
     return "waiting: the certificate" in log.read_text() or bool(site.admin(port).ping())
 
 
+@pytest.mark.parametrize(
+    ("mode", "failover"), [("standalone", ""), ("sentinel", "fast"), ("cluster", "fast")]
+)
 def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) -> None:
     """The replicas have writes that the snapshots lack. The gate cannot query them with expired certificates."""
     primaries = [port for port, role in site.roles().items() if role == "master"]

@@ -16,9 +16,9 @@ from tests.live.traffic import Traffic
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
+@pytest.fixture(params=available()[-1:], ids=str, scope="module")
 def sentinel_site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """A primary, two replicas and three Sentinels, for each available engine."""
+    """A primary, two replicas and three Sentinels."""
     binary = request.param
     site = Site(tmp_path_factory.mktemp("watched"), "sentinel", 3, engine=binary)
     site.write("replicas: 2\n")

@@ -79,7 +79,7 @@ def test_apply_resets_settings_and_keeps_users_made_by_hand(cluster: Cluster) ->
     server.execute_command("ACL", "SETUSER", "exporter", "on", ">of-others", "+info")
     steps = cluster.apply("--applications-ready")  # applications might use a manually added permission
     assert sorted(s["action"] for s in steps) == ["set", "set-users", "write-files"]
-    assert server.config_get("cluster-node-timeout")["cluster-node-timeout"] == "2000"
+    assert server.config_get("cluster-node-timeout")["cluster-node-timeout"] == "5000"
     assert "+bgsave" not in server.execute_command("ACL", "GETUSER", "default")["commands"]
     assert Redis(port=cluster.port, username="exporter", password="of-others").info("server")
     assert cluster.apply() == []

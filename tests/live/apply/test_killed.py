@@ -12,23 +12,22 @@ from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 
-#: The cases share the steps, because a busy machine needs a minute for each.
-CASES = 4
+#: The steps between two kills. Each kill needs a new Cluster.
+STRIDE = 4
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("first", range(1, CASES + 1))
-def test_next_apply_finishes_a_killed_apply(tmp_path: Path, first: int) -> None:
+def test_next_apply_finishes_a_killed_apply(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(6)  # also makes the name unique: an aborted run might leave its deployment behind
     run.write(f"name: killed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n")
-    steps = first
+    steps = 2
     try:
         while apply_killed_after(run, steps) is not None:
             applied = run("apply", "--yes", "--json").ok().json
             assert applied["verified"]["ok"], (steps, applied["verified"])
             run("destroy", "--yes", "--delete-data").ok()
-            steps += CASES
+            steps += STRIDE
         assert steps > 20  # the host, six files, six starts, slots, CLUSTER MEET, replicas, settings
     finally:
         run("destroy", "--yes", "--delete-data")

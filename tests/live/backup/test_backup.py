@@ -133,6 +133,10 @@ def site(
         site.destroy()
 
 
+#: For tests whose subject is the same in every mode.
+in_one_mode = pytest.mark.parametrize("site", ["sentinel"], indirect=True)
+
+
 def test_backup_is_complete_encrypted_and_verified(site: Site, store: Store) -> None:
     backup = site.run("backup", "now", "--json").ok().json
     assert (backup["keys"], backup["verified"]) == (KEYS, True)
@@ -210,6 +214,7 @@ def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> No
         assert client.get("key:7") == b"plain text 7"
 
 
+@in_one_mode
 def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: Store) -> None:
     other = Site(site.run.folder / "other", "standalone", 1, engine=available()[-1])
     other.run.folder.mkdir()
@@ -238,6 +243,7 @@ def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: S
         other.destroy()
 
 
+@in_one_mode
 def test_backup_with_a_flipped_bit_is_not_verified(site: Site, store: Store) -> None:
     backup = site.run("backup", "now", "--json").ok().json
     flip_bit(next(file for file in store.snapshots if backup["id"] in str(file)))
@@ -279,6 +285,7 @@ def test_restore_replaces_functions_and_backs_them_up(site: Site) -> None:
     site.run("restore", backup_id, "--yes").ok()
 
 
+@in_one_mode
 def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
     before = site.run("backup", "list", "--json").ok().json
     store.stop()
@@ -289,6 +296,7 @@ def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
     until(lambda: site.run("backup", "list", "--json").json == before, what="the store")
 
 
+@in_one_mode
 def test_wrong_access_keys_in_the_shell_do_not_replace_working_ones(site: Site) -> None:
     stored = deployment_folder(site) / "backup/credentials"
     before, mistyped = stored.read_text(), {"AWS_SECRET_ACCESS_KEY": "typo"}
@@ -301,6 +309,7 @@ def test_wrong_access_keys_in_the_shell_do_not_replace_working_ones(site: Site) 
     assert stored.read_text() == before
 
 
+@in_one_mode
 def test_a_copy_of_the_file_changes_neither_the_store_nor_the_schedule(site: Site) -> None:
     settings, text = deployment_folder(site) / "backup/settings", site.run.file.read_text()
     before, copy = settings.read_text(), site.run.folder / "copy.yaml"
@@ -311,6 +320,7 @@ def test_a_copy_of_the_file_changes_neither_the_store_nor_the_schedule(site: Sit
     assert settings.read_text() == before
 
 
+@in_one_mode
 def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) -> None:
     # A receipt is the JSON file that records a finished upload.
     receipts = f"{site.name}/*/*[0-9].json.bin"
@@ -369,6 +379,7 @@ def test_a_change_of_the_source_neither_skips_nor_doubles_a_snapshot(site: Site,
     assert scheduled_backup(site) == backup
 
 
+@in_one_mode
 def test_backup_stays_verified_if_the_temporary_server_does_not_start(site: Site) -> None:
     files = list(deployment_folder(site).glob("[0-9]*/conf/gate.env"))
     texts = [file.read_text() for file in files]
@@ -383,6 +394,7 @@ def test_backup_stays_verified_if_the_temporary_server_does_not_start(site: Site
     assert complete_backup(site) == backup_id
 
 
+@in_one_mode
 def test_backup_is_verified_if_the_temporary_server_starts_after_the_download(
     site: Site, tmp_path: Path
 ) -> None:

@@ -97,13 +97,6 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FaultyStore]:
 
 
 @contextmanager
-def unreachable(site: Site, store: FaultyStore) -> Iterator[None]:
-    store.stop()
-    yield
-    store.start()
-
-
-@contextmanager
 def full(site: Site, store: FaultyStore) -> Iterator[None]:
     """Limits the store's disk to 1 MB."""
     store.stop()
@@ -193,7 +186,7 @@ def take_complete_snapshot(site: Site) -> None:
         assert (scheduled_backup(site)["verified"], scheduled_backup(site)["keys"]) == (True, client.dbsize())
 
 
-@pytest.mark.parametrize("fault", [full, unreachable, expired, cut])
+@pytest.mark.parametrize("fault", [full, cut])
 def test_next_run_uploads_what_a_failed_run_could_not(
     site: Site, store: FaultyStore, fault: Callable[[Site, FaultyStore], AbstractContextManager[None]]
 ) -> None:

@@ -74,7 +74,6 @@ def watching_sizes(site):
 @pytest.mark.parametrize(
     ("build", "mode", "count", "persistence"),
     [
-        (VALKEY, "standalone", 1, "rdb"),
         (VALKEY, "cluster", 6, "rdb+aof"),
         (DEBIAN, "cluster", 6, "rdb"),
         (REDIS, "sentinel", 3, "aof"),
@@ -221,7 +220,7 @@ def test_status_advises_no_promotion_while_a_restore_runs_on_the_primarys_host(t
 
 
 def test_no_sentinel_may_promote_an_empty_replica_while_the_primary_restarts(tmp_path):
-    with deployed(tmp_path, VALKEY, "sentinel", 3) as site:
+    with deployed(tmp_path, VALKEY, "sentinel", 3, "failover: fast\n") as site:
         with_ballast(site)
         until(lambda: sum(sizes_of(site).values()) == 6)
         server, roles = site.admin(site.port), site.roles()

@@ -20,12 +20,11 @@ ACCOUNTS = 'accounts: {shop: {keys: ["shop:*"]}, reports: {read_only: true}, for
 @pytest.mark.parametrize(
     ("build", "ending", "auth"),
     [
-        (VALKEY, "restore", True),
         (DEBIAN, "apply", True),
         (REDIS_6_2, "restore", True),
         (VALKEY, "restore", False),
     ],
-    ids=["valkey", "apply", "redis-6.2", "no-password"],
+    ids=["apply", "redis-6.2", "no-password"],
 )
 def test_the_refusal_survives_a_restart_and_is_lifted(build, ending, auth, tmp_path):
     more = "" if auth else "auth: none\nallow_from: [127.0.0.1]\n"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.live.backup.test_backup import deployment_folder
 from tests.live.backup.test_stored_age import wrap_rclone
-from tests.live.everykind.engines import DEBIAN, REDIS, REDIS_6_2, VALKEY, deployment
+from tests.live.everykind.engines import REDIS_6_2, VALKEY, deployment
 from tests.live.servers import until
 from tests.live.site import Site, TlsSite
 
@@ -33,9 +33,7 @@ def ports_in_sentinels(site):
     return {r["port"] for port in site.sentinels for r in site.admin(port).sentinel_slaves(site.name)}
 
 
-@pytest.mark.parametrize(
-    ("build", "tls"), [(VALKEY, False), (REDIS, True), (REDIS_6_2, True), (DEBIAN, False)], ids=str
-)
+@pytest.mark.parametrize(("build", "tls"), [(VALKEY, False), (REDIS_6_2, True)], ids=str)
 def test_sentinels_do_not_learn_of_a_snapshot_from_the_primary(tmp_path, build, tls):
     site = (TlsSite if tls else Site)(tmp_path, "sentinel", 3, engine=build.binary)
     site.write(f"backup: {{to: '{tmp_path}/store'}}\ntls: {tls}\n")

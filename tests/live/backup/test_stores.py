@@ -103,6 +103,7 @@ def test_requests_name_the_bucket_in_the_host_and_the_right_region(proxy, tmp_pa
     assert not region or {request[2] for request in requests} == {region}
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     "to", ["s3:https://cos.ap-shanghai.myqcloud.com", "https://s3.amazonaws.com/", "s3://b"]
 )

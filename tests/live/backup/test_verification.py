@@ -54,6 +54,7 @@ def store(site, name, content):
 
 
 @pytest.mark.safety("debian")
+@pytest.mark.parametrize("site", [DEBIAN], indirect=True, ids=str)
 def test_a_restore_checks_an_unverified_backup_and_names_a_damaged_one(site):
     client, ids = site.client(), []
     for value in ("old", "unverified", "damaged"):
@@ -74,6 +75,7 @@ def test_a_restore_checks_an_unverified_backup_and_names_a_damaged_one(site):
     assert client.get("marker") == b"unverified"
 
 
+@pytest.mark.parametrize("site", [VALKEY], indirect=True, ids=str)
 def test_backup_now_fails_without_a_verified_backup(site):
     (settings,) = deployment_folder(site).glob("*/conf/gate.env")
     text = settings.read_text()

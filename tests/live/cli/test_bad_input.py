@@ -134,6 +134,7 @@ INVALID_FILES = {
 
 
 @pytest.mark.parametrize("case", INVALID_FILES)
+@pytest.mark.quick
 def test_invalid_deployment_file_is_refused_with_an_explanation(tmp_path: Path, case: str) -> None:
     text, *words = INVALID_FILES[case]
     run = Redkeep(tmp_path)
@@ -143,6 +144,7 @@ def test_invalid_deployment_file_is_refused_with_an_explanation(tmp_path: Path, 
 
 
 @pytest.mark.parametrize("name", ["../x", "a b", "a;rm -rf x", "a" * 64, "ü", "-a", "$(id)", "a\\nb"])
+@pytest.mark.quick
 def test_names_that_are_unsafe_in_paths_or_units_are_refused(tmp_path: Path, name: str) -> None:
     run = Redkeep(tmp_path)
     run.write(f'mode: standalone\nname: "{name}"\nhosts:\n  - {{name: "{name}", ssh: root@192.0.2.1}}\n')
@@ -156,6 +158,7 @@ def test_names_that_are_unsafe_in_paths_or_units_are_refused(tmp_path: Path, nam
     assert [p.name for p in tmp_path.iterdir()] == ["redkeep.yaml"]
 
 
+@pytest.mark.quick
 def test_missing_or_unreadable_file_is_reported(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run("plan").error(2, "no redkeep.yaml here", "redkeep init")

@@ -80,6 +80,7 @@ def test_errors_about_the_file(tmp_path, text):
 @pytest.mark.parametrize(
     "arguments", ["log --hours x", "log --last 1.5", "init --port x", "url --user x", "completion"]
 )
+@pytest.mark.quick
 def test_errors_about_options(tmp_path, arguments):
     result = screen_of(Redkeep(tmp_path), *arguments.split())
     assert result.status == 2
@@ -135,6 +136,7 @@ def test_runbook(tmp_path):
     assert_chinese("\n".join(re.findall("  # .*", text)))
 
 
+@pytest.mark.quick
 def test_the_holder_of_a_lock():
     holder = "root@vm since 2026-12-27 00:00:34 UTC (kept dismiss)"
     assert "since" not in translated(recognized(holder, "zh"), "zh")

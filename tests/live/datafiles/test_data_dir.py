@@ -37,6 +37,7 @@ def test_the_data_follows_the_key(tmp_path: Path, tmp_path_factory: pytest.TempP
 @pytest.mark.parametrize(
     "folder", ["data", "~/data", "/", "/data/../etc", "/my data", "/data/%h", "/run/x", "[/a]"]
 )
+@pytest.mark.quick
 def test_an_unusable_path_is_refused_with_its_line(folder: str) -> None:
 
     with pytest.raises(SpecError) as raised:

@@ -113,8 +113,11 @@ def test_a_changed_user_is_saved_as_its_whole_line(binary, tmp_path):
         assert not doctor(f"127.0.0.1:{port}").of("dangerous-commands")
 
 
-@pytest.mark.parametrize("start", ["user as an option", "plain"])
-@pytest.mark.parametrize("options", [(), ("--copy",)], ids=["replication", "copy"])
+@pytest.mark.parametrize(
+    ("start", "options"),
+    [("user as an option", ()), ("user as an option", ("--copy",)), ("plain", ())],
+    ids=["replication", "copy", "plain"],
+)
 def test_the_old_server_starts_again_after_a_cut_over(any_binary, tmp_path, start, options):
     (tmp_path / "new").mkdir()
     site = Site(tmp_path / "new", "standalone", 1, engine=any_binary)

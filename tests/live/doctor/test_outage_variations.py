@@ -238,7 +238,7 @@ def test_redkeep_deployment_recovers_from_an_unkillable_script(tmp_path: Path) -
 
 def test_redkeep_deployment_recovers_without_an_eligible_replica(tmp_path: Path) -> None:
     """The Sentinels try again by themselves. Until then, ``status`` reports the outage."""
-    with deployed(tmp_path, "sentinel") as site:
+    with deployed(tmp_path, "sentinel", "failover: fast\n") as site:
         primary, replica = sorted(site.servers, key=site.roles().__getitem__)
         site.admin(replica).config_set("replica-priority", 0)
         sentinels = [site.admin(port) for port in site.sentinels]

@@ -70,7 +70,7 @@ def read_until(process: subprocess.Popen[str], word: str) -> str:
 
 
 @pytest.mark.quick("sentinel")
-@pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
 def test_demo_with_once_runs_a_drill_and_cleans_up(run: Redkeep, mode: str) -> None:
     document = run("demo", "--once", "--json", "--mode", mode).ok().json
     assert document["mode"] == mode

@@ -264,7 +264,9 @@ def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: DrillSite) 
 )
 def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
     """Each write waits for the disk. If Redkeep is killed, the timer undoes the fault."""
-    site = DrillSite(tmp_path, "standalone", failover="fast", more="persistence: aof\nappendfsync: always\n")
+    site = DrillSite(
+        tmp_path, "standalone", failover="balanced", more="persistence: aof\nappendfsync: always\n"
+    )
     try:
         site.run("apply", "--yes").ok()
         (run,) = site.drill("slow-disk", "--hold", "4")["runs"]
@@ -291,7 +293,7 @@ def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
 
 
 def test_drill_refuses_to_kill_a_single_server_without_aof(tmp_path: Path) -> None:
-    site = DrillSite(tmp_path, "standalone", failover="fast", more="persistence: rdb\n")
+    site = DrillSite(tmp_path, "standalone", failover="balanced", more="persistence: rdb\n")
     try:
         site.run("apply", "--yes").ok()
         site.run("drill", "primary-kill", "--yes").error(4, "loses acknowledged writes", "persistence: rdb")

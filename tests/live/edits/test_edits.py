@@ -128,7 +128,7 @@ def sentinel(tmp_path_factory):
 )
 def test_plan_and_apply_refuse_a_wrong_line(sentinel, text, status, key):
     before = settings(sentinel)
-    error = edit(sentinel, text + "\n").error(status, f"redkeep.yaml:8: {key}")
+    error = edit(sentinel, text + "\n").error(status, f"redkeep.yaml:7: {key}")
     planned = sentinel.run("plan", "--json").error(status)
     used_memory = re.compile(r"[\d.]+ ?[KM]iB")  # it varies
     assert used_memory.sub("", str(planned)) == used_memory.sub("", str(error))
@@ -170,7 +170,7 @@ def test_settings_that_stop_writes_are_taken_back(sentinel):
     text += "busy-reply-threshold: 99}\n"
     with Traffic({"app": sentinel.client}) as traffic:
         _, where, _ = edit(sentinel, text).error(1, "taken back", "OOM", "evicted meanwhile: 1500")
-    assert where == "redkeep.yaml:8: maxmemory"
+    assert where == "redkeep.yaml:7: maxmemory"
     assert traffic.lost(sentinel.client()) == []
     assert settings(sentinel) == before
     assert edit(sentinel, "").ok().json["steps"] == []
@@ -205,7 +205,7 @@ def test_a_server_that_does_not_start_gets_its_settings_back(tmp_path, replicas)
         before = settings(site)
         for _ in range(2):  # the log then has the error of the first time
             result = edit(site, base + 'settings: {hz: 20, unixsocket: "/nonexistent/{port}.sock"}\n')
-            assert result.error(1, "taken back", "does not start")[1] == "redkeep.yaml:8: settings.unixsocket"
+            assert result.error(1, "taken back", "does not start")[1] == "redkeep.yaml:7: settings.unixsocket"
             assert settings(site) == before
         assert edit(site, base).ok().json["steps"] == []
         assert site.client().get("kept") == b"1"
@@ -223,9 +223,8 @@ def test_settings_with_which_no_full_sync_ends_are_taken_back(tmp_path):
         edit(site, base).ok()
 
 
-@each_engine
-def test_removed_lines_are_gone_also_after_a_restart(tmp_path, binary):
-    with deployed(tmp_path, engine=binary) as site:
+def test_removed_lines_are_gone_also_after_a_restart(tmp_path):
+    with deployed(tmp_path, engine=available()[0]) as site:
         admin, new = site.admin(site.port), settings(site)
         lines = (
             "databases: 32, rdbchecksum: no, key-load-delay: 1, hash-max-ziplist-entries: 7, maxclients: 500"
@@ -249,9 +248,8 @@ def test_removed_lines_are_gone_also_after_a_restart(tmp_path, binary):
         assert 'zset-max-ziplist-entries is "9"' in site.run("plan").ok().text
 
 
-@each_engine
-def test_fewer_databases_do_not_replay_a_flushed_one_into_another(tmp_path, binary):
-    with deployed(tmp_path, AOF, engine=binary) as site:
+def test_fewer_databases_do_not_replay_a_flushed_one_into_another(tmp_path):
+    with deployed(tmp_path, AOF) as site:
         in_database(site, 0, "SET key right")
         in_database(site, 9, "SET key wrong", "FLUSHDB")
         with redis.Redis(port=site.port, password=site.password(), db=9) as idle:

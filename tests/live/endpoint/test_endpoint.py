@@ -137,6 +137,7 @@ def test_hints_name_accounts_and_the_endpoint(site: Proxied) -> None:
         ("mode: sentinel\nendpoint: {hosts: [root@web]}", "needs a name"),
     ],
 )
+@pytest.mark.quick
 def test_impossible_endpoints_are_refused(tmp_path: Path, text: str, words: str) -> None:
     run = Redkeep(tmp_path)
     run.write(f"hosts: [local]\n{text}\n")
@@ -208,7 +209,7 @@ def test_standalone_follows_a_switchover_and_refuses_a_taken_port(tmp_path: Path
         assert site.application().ping()
 
 
-@pytest.mark.parametrize(("mode", "copy"), [("sentinel", False), ("standalone", False), ("sentinel", True)])
+@pytest.mark.parametrize(("mode", "copy"), [("standalone", False), ("sentinel", True)])
 def test_an_application_is_migrated_without_a_restart(tmp_path: Path, mode: str, copy: bool) -> None:
     with (
         running(

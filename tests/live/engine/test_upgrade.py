@@ -40,19 +40,17 @@ def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
             assert roles[replica[1]] == "slave"
 
 
-@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_upgrade_to_valkey_works_and_the_downgrade_is_refused(mode: str, tmp_path: Path) -> None:
+def test_upgrade_to_valkey_works_and_the_downgrade_is_refused(tmp_path: Path) -> None:
     """The downgrade is refused before any change, because Redis cannot load the data of Valkey 9."""
     old, new = newest("redis"), newest("valkey")
-    count, extra_yaml = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
-    site = Site(tmp_path, mode, count, engine=old)
-    site.write(extra_yaml)
+    site = Site(tmp_path, "cluster", 6, engine=old)
+    site.write()
     try:
         site.apply()
         roles = site.roles()
         with Traffic({f"app-{i}": site.client for i in range(2)}) as traffic:
             site.engine = new
-            site.write(extra_yaml)
+            site.write()
             steps = site.apply()
         assert_order(steps, roles)
         assert versions(site) == {str(new.engine.version)}
@@ -60,7 +58,7 @@ def test_upgrade_to_valkey_works_and_the_downgrade_is_refused(mode: str, tmp_pat
         assert traffic.unexpected(site.mode) == []
         assert site.apply() == []
         site.engine = old
-        site.write(extra_yaml)
+        site.write()
         site.run("apply", "--yes").error(4, "cannot load the data of valkey", "the data has version 80")
         assert versions(site) == {str(new.engine.version)}
     finally:

@@ -1,1 +1,1 @@
-"""Every kind of data, on every engine, through every path that moves data."""
+"""Every kind of data through every path that moves data, on the engines that differ there."""

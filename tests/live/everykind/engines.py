@@ -52,6 +52,8 @@ VALKEY, VALKEY_9_0, REDIS, REDIS_6_2, DEBIAN = map(
     Build, ("valkey-9.1", "valkey-9.0", "redis-8.8", "redis-6.2", "debian")
 )
 BUILDS = [VALKEY, VALKEY_9_0, REDIS, REDIS_6_2, DEBIAN]
+#: For tests that need a deployment, one series of Valkey is enough.
+DEPLOYED_BUILDS = [VALKEY, REDIS, REDIS_6_2, DEBIAN]
 
 
 @contextmanager

@@ -10,7 +10,9 @@ import pytest
 from tests.cli import CliResult
 from tests.everykind import differences, erase, read, session, write
 from tests.live.everykind.engines import (
-    BUILDS,
+    DEBIAN,
+    DEPLOYED_BUILDS,
+    REDIS,
     REDIS_6_2,
     VALKEY,
     Build,
@@ -26,7 +28,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 
-@pytest.fixture(scope="module", params=BUILDS, ids=str)
+@pytest.fixture(scope="module", params=DEPLOYED_BUILDS, ids=str)
 def build(request: pytest.FixtureRequest) -> Build:
     return Build(request.param.name)
 
@@ -58,12 +60,14 @@ def test_every_key_moves_to_another_shard(site: Site) -> None:
     assert differences(expected, read(primaries(site)), relative_expiry=True) == []
 
 
+@pytest.mark.parametrize("build", [VALKEY, REDIS, DEBIAN], indirect=True, ids=str)
 def test_keys_that_were_deleted_after_they_moved_stay_deleted_at_a_later_second(
     build: Build, site: Site
 ) -> None:
-    """The append-only file of the former shard still has the commands that wrote those keys."""
-    if build == REDIS_6_2:
-        pytest.skip("its append-only file has no timestamps")
+    """The append-only file of the former shard still has the commands that wrote those keys.
+
+    That of Redis 6.2 has no timestamps.
+    """
     servers = primaries(site)
     write(servers, databases=False)
     reshard(site).ok()
@@ -80,6 +84,7 @@ def test_keys_that_were_deleted_after_they_moved_stay_deleted_at_a_later_second(
 
 
 @pytest.mark.parametrize("file", ["dump.rdb", "appendonly"])
+@pytest.mark.parametrize("build", [VALKEY, REDIS], indirect=True, ids=str)
 def test_files_of_the_shards_are_rescued_after_keys_have_moved(
     build: Build, site: Site, file: str, tmp_path: Path
 ) -> None:
@@ -102,6 +107,7 @@ def test_files_of_the_shards_are_rescued_after_keys_have_moved(
         assert differences(expected, read(new), logged=logged, relative_expiry=True, ignore=ignore) == []
 
 
+@pytest.mark.parametrize("build", [REDIS], indirect=True, ids=str)
 def test_backup_returns_into_the_cluster_and_into_one_server(
     build: Build, site: Site, tmp_path: Path
 ) -> None:
@@ -116,6 +122,7 @@ def test_backup_returns_into_the_cluster_and_into_one_server(
         assert differences(expected, read(primaries(other))) == []
 
 
+@pytest.mark.parametrize("build", [REDIS, REDIS_6_2], indirect=True, ids=str)
 def test_migration_spreads_the_keys_over_the_cluster(build: Build, site: Site, tmp_path: Path) -> None:
     erase(primaries(site))
     with server(build, tmp_path, "repl-diskless-sync-delay 0\n") as old:

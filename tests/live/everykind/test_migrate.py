@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.everykind import differences, erase, read, session, write
-from tests.live.everykind.engines import BUILDS, Build, deployment, primaries, server
+from tests.live.everykind.engines import DEPLOYED_BUILDS, REDIS, Build, deployment, primaries, server
 from tests.live.migrate.test_following import MANY
 from tests.live.migrate.test_migrate import migrate
 from tests.live.site import Site
@@ -16,7 +16,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(scope="module", params=BUILDS, ids=str)
+@pytest.fixture(scope="module", params=DEPLOYED_BUILDS, ids=str)
 def build(request: pytest.FixtureRequest) -> Build:
     return Build(request.param.name)
 
@@ -40,6 +40,7 @@ def test_key_by_key(build: Build, site: Site, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "config", ['rename-command PSYNC ""\n', "repl-diskless-sync-delay 0\n"], ids=["copy", "sync"]
 )
+@pytest.mark.parametrize("build", [REDIS], indirect=True, ids=str)
 def test_as_a_job(build: Build, site: Site, config: str, tmp_path: Path) -> None:
     """On this machine, only a migration of many keys runs as a job."""
     erase(primaries(site))

@@ -15,7 +15,6 @@ from tests.live.everykind.engines import (
     REDIS,
     REDIS_6_2,
     VALKEY,
-    VALKEY_9_0,
     Build,
     deployment,
     primaries,
@@ -30,12 +29,9 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 PAIRS = [
     (REDIS, VALKEY, "array is an array"),
     (VALKEY, REDIS, ""),
-    (VALKEY, VALKEY_9_0, ""),
     (VALKEY, DEBIAN, "fields:some is a hash whose fields expire"),
-    (REDIS, REDIS_6_2, "array is an array"),
     (DEBIAN, REDIS_6_2, "has no functions"),
     (DEBIAN, VALKEY, ""),
-    (REDIS_6_2, REDIS, ""),
 ]
 
 

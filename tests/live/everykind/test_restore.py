@@ -12,7 +12,7 @@ import pytest
 
 from tests.everykind import Contents, Servers, differences, erase, read, session, write
 from tests.live.everykind.engines import (
-    BUILDS,
+    DEPLOYED_BUILDS,
     REDIS,
     REDIS_6_2,
     VALKEY,
@@ -43,7 +43,7 @@ class BackedUp:
         return dict(self.site.run("restore", *arguments, "--yes", "--json").ok().json)
 
 
-@pytest.fixture(scope="module", params=BUILDS, ids=str)
+@pytest.fixture(scope="module", params=DEPLOYED_BUILDS, ids=str)
 def backed_up(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[BackedUp]:
     with deployment(request.param, tmp_path_factory.mktemp("site")) as site:
         servers = primaries(site)
@@ -73,6 +73,7 @@ def test_all_keys(backed_up: BackedUp) -> None:
     assert differences(backed_up.contents, read(backed_up.servers)) == []
 
 
+@pytest.mark.parametrize("backed_up", [VALKEY, REDIS_6_2], indirect=True, ids=str)
 def test_matching_keys_and_their_undo_file(backed_up: BackedUp, tmp_path: Path) -> None:
     write(backed_up.servers)  # the same names, with other expiry times and stream IDs
     with session(
@@ -89,6 +90,7 @@ def test_matching_keys_and_their_undo_file(backed_up: BackedUp, tmp_path: Path) 
     assert differences(replaced, read(backed_up.servers)) == []
 
 
+@pytest.mark.parametrize("backed_up", [REDIS], indirect=True, ids=str)
 def test_keys_with_a_prefix(backed_up: BackedUp) -> None:
     erase(backed_up.servers)
     backed_up.restore(backed_up.id, "--keys", "*", "--prefix", "old:")
@@ -98,12 +100,14 @@ def test_keys_with_a_prefix(backed_up: BackedUp) -> None:
     )
 
 
+@pytest.mark.parametrize("backed_up", [REDIS, REDIS_6_2], indirect=True, ids=str)
 def test_into_a_file(backed_up: BackedUp, tmp_path: Path) -> None:
     backed_up.restore(backed_up.id, "--out", str(tmp_path / "dump.rdb"))
     with server(REDIS if backed_up.build == REDIS else VALKEY, tmp_path) as servers:
         assert differences(backed_up.contents, read(servers)) == []
 
 
+@pytest.mark.parametrize("backed_up", [VALKEY], indirect=True, ids=str)
 def test_into_a_deployment_with_sentinels(backed_up: BackedUp, tmp_path: Path) -> None:
     with deployment(backed_up.build, tmp_path, "sentinel") as other:
         backed_up.restore(backed_up.id, "--into", str(other.run.file))
@@ -116,6 +120,7 @@ def test_into_a_deployment_with_sentinels(backed_up: BackedUp, tmp_path: Path) -
         assert differences(backed_up.contents, read(replica)) == []
 
 
+@pytest.mark.parametrize("backed_up", [VALKEY], indirect=True, ids=str)
 def test_cluster_without_the_databases_refuses(backed_up: BackedUp, tmp_path: Path) -> None:
     with deployment(backed_up.build, tmp_path, "cluster") as other, session(primaries(other)) as call:
         call("SET", "stays", 1)

@@ -15,6 +15,7 @@ from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
+FAST = "accept_risk: true\nfailover: fast\n"
 KEYS = [f"key:{number}" for number in range(200)]
 OLDEST, NEWEST = available()[0], available()[-1]
 
@@ -59,7 +60,7 @@ def assert_repaired(site: Site) -> None:
 @pytest.mark.safety
 @pytest.mark.parametrize(("engine", "replicas"), [(OLDEST, "stopped"), (NEWEST, "running")], ids=str)
 def test_cluster_without_a_majority_of_primaries(tmp_path: Path, engine: Binary, replicas: str) -> None:
-    with contextmanager(deployed)(tmp_path, engine, "cluster", 6, "replicas: 1\naccept_risk: true\n") as site:
+    with contextmanager(deployed)(tmp_path, engine, "cluster", 6, f"replicas: 1\n{FAST}") as site:
         base, roles = fill(site), site.roles()
         lost = [base / str(port) for port, role in roles.items() if role == "master"][:2]
         crash(*lost)
@@ -70,11 +71,12 @@ def test_cluster_without_a_majority_of_primaries(tmp_path: Path, engine: Binary,
         assert_repaired(site)
 
 
-@pytest.mark.parametrize(("engine", "mode"), [(OLDEST, "cluster"), (NEWEST, "sentinel")], ids=str)
-@pytest.mark.parametrize("failed_over", [False, True])
+@pytest.mark.parametrize(
+    ("engine", "mode", "failed_over"), [(OLDEST, "cluster", False), (NEWEST, "sentinel", True)], ids=str
+)
 def test_one_primary_with_two_replicas(tmp_path: Path, engine: Binary, mode: str, failed_over: bool) -> None:
     count = 9 if mode == "cluster" else 3
-    with contextmanager(deployed)(tmp_path, engine, mode, count, "replicas: 2\naccept_risk: true\n") as site:
+    with contextmanager(deployed)(tmp_path, engine, mode, count, f"replicas: 2\n{FAST}") as site:
         lost, primaries = fill(site) / str(site.port), list(site.roles().values()).count("master")
         crash(lost)
         delete_data(lost)
@@ -97,7 +99,7 @@ def test_one_primary_with_two_replicas(tmp_path: Path, engine: Binary, mode: str
     ids=str,
 )
 def test_replicas_keep_their_keys(tmp_path: Path, engine: Binary, mode: str, also: str) -> None:
-    with contextmanager(deployed)(tmp_path, engine, mode, 3, "replicas: 2\naccept_risk: true\n") as site:
+    with contextmanager(deployed)(tmp_path, engine, mode, 3, f"replicas: 2\n{FAST}") as site:
         base = fill(site)
         lost = [base / str(site.port)]
         if also == "two lost Sentinels":

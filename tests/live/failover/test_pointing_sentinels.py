@@ -21,7 +21,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(params=available(), ids=str)
+@pytest.fixture(params=available()[-1:], ids=str)
 def site(request, tmp_path):
     site = Site(tmp_path, "sentinel", 2, engine=request.param)
     site.write("replicas: 1\n")

@@ -82,9 +82,8 @@ def fill(site: Site, count: int = 200) -> None:
     client.close()
 
 
-@pytest.mark.parametrize("engine", available(), ids=str)
-def test_restarted_replica_of_a_cluster_is_promoted_by_one_command(deploy: Deploy, engine: Binary) -> None:
-    site = deploy("cluster", 6, f"shards: 3\nreplicas: 1\n{AOF}", engine)
+def test_restarted_replica_of_a_cluster_is_promoted_by_one_command(deploy: Deploy) -> None:
+    site = deploy("cluster", 6, f"shards: 3\nreplicas: 1\nfailover: fast\n{AOF}")
     fill(site)
     old, new = site.port, int(info(site, site.port)["slave0"]["port"])
     keys = site.admin(old).dbsize()
@@ -264,7 +263,7 @@ def test_an_earlier_error_that_the_gate_quoted_fails_no_start(deploy: Deploy) ->
 def test_apply_starts_the_sentinels_that_must_replace_a_damaged_primary(
     deploy: Deploy, persistence: str
 ) -> None:
-    site = deploy("sentinel", 3, persistence)
+    site = deploy("sentinel", 3, f"failover: fast\n{persistence}")
     fill(site)
     for port in site.servers:
         until(lambda p=port: site.admin(p).dbsize() == 200)

@@ -34,7 +34,10 @@ MODES = {
 }
 
 
-VARIANTS = [pytest.param((m, e), id=f"{m}-{e}") for m in MODES for e in ENGINES]
+VARIANTS = [
+    pytest.param(tuple(name.split("-")), id=name)
+    for name in ("cluster-valkey", "sentinel-redis", "standalone-valkey", "standalone-redis")
+]
 
 
 #: Plain replication needs ``--applications-ready``, because applications have the primary's address in their settings.
@@ -124,7 +127,7 @@ class Deployment:
         return int((folder / "supervisor.pid").read_text())
 
 
-@pytest.fixture(scope="module", params=VARIANTS)
+@pytest.fixture(scope="module", params=VARIANTS[:3])
 def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
     mode, engine = request.param
     deployed = Deployment(tmp_path_factory.mktemp(f"{mode}-{engine}"), mode, engine)
@@ -135,6 +138,7 @@ def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 @pytest.mark.safety("cluster-valkey", "sentinel-redis", "standalone-*")
+@pytest.mark.parametrize("deployment", VARIANTS, indirect=True)
 def test_switchover_loses_no_write(deployment: Deployment) -> None:
     """Switches to a replica, and then back to the original primary by name."""
     first = deployment.primary()
@@ -181,14 +185,7 @@ def test_former_address_does_not_make_the_new_primary_its_own_replica(tmp_path: 
         assert not any(list_it())
 
 
-def skip_valkey_sentinel(deployment: Deployment) -> None:
-    """A Sentinel switchover takes ten seconds (the replica poll interval), and is the same on both engines."""
-    if (deployment.mode, deployment.engine) == ("sentinel", "valkey"):
-        pytest.skip("tested with Redis only")
-
-
 def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> None:
-    skip_valkey_sentinel(deployment)
     first = deployment.primary()
     new = deployment.run("switchover", first, *YES, "--json").ok().json["to"]
     again = deployment.run("switchover", first, *YES, "--json").ok().json
@@ -222,7 +219,6 @@ def test_probe_measures_the_outage_and_deletes_its_keys(deployment: Deployment) 
 
 def test_next_run_finishes_a_killed_switchover(deployment: Deployment) -> None:
     """Kills the command at several moments. Writes do not stay paused, and none is lost."""
-    skip_valkey_sentinel(deployment)
     with deployment.writer() as writer:
         for delay, with_apply in ((0.05, False), (0.3, True)):
             first = deployment.primary()
@@ -504,7 +500,7 @@ def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> Non
     """With sequential polling, the hung replica would hide the promotion until the Sentinels finish. Redkeep would
     release the old primary, which would lose all later writes.
     """
-    site = Site(tmp_path, "sentinel", 3)
+    site = Site(tmp_path, "sentinel", 3, failover="fast")
     site.write("replicas: 2\n")
     try:
         site.apply()

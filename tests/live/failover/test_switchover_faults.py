@@ -45,7 +45,7 @@ def switch_and_kill(site: Site, old: int, new: int, victim: int) -> Any:
 
 def deploy(tmp_path: Path, mode: str) -> tuple[Site, int]:
     """Returns the deployment, and the port of the first primary's replica."""
-    site = Site(tmp_path, mode, 6 if mode == "cluster" else 2)
+    site = Site(tmp_path, mode, 6 if mode == "cluster" else 2, failover="fast")
     site.write("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 1\n")
     site.apply()
     return site, int(site.admin(site.port).info("replication")["slave0"]["port"])
@@ -82,7 +82,7 @@ def test_switchover_ends_if_the_old_primary_dies(tmp_path: Path, mode: str) -> N
 
 def test_stop_of_a_replaced_primary_starts_no_second_failover(tmp_path: Path) -> None:
     """The Sentinels replace a primary that does not answer them properly, but cannot demote it."""
-    site = Site(tmp_path, "sentinel", 3)
+    site = Site(tmp_path, "sentinel", 3, failover="fast")
     site.write("replicas: 2\n")
     site.apply()
     try:

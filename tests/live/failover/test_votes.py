@@ -23,10 +23,10 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
-def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """A primary, a replica and three Sentinels; applications need no password."""
-    deployed = Site(tmp_path_factory.mktemp("votes"), "sentinel", 2, engine=request.param)
+    deployed = Site(tmp_path_factory.mktemp("votes"), "sentinel", 2, engine=available()[-1], failover="fast")
     deployed.write("replicas: 1\nauth: none\nallow_from: [127.0.0.1]\n")
     try:
         deployed.apply()

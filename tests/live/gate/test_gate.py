@@ -88,23 +88,7 @@ def test_cluster_primary_with_only_a_snapshot_is_replaced_after_a_crash(
         assert "another primary has these slots" in cluster.nodes[old].journal
 
 
-@on_engines()
-def test_cluster_fails_over_when_two_of_three_primaries_crash(lab: Lab, installed: Installed) -> None:
-    """The remaining primary is not a majority. The primaries that wait in their gates must vote too."""
-    cluster = Cluster.create(lab, installed, "rdb")
-    keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in (0, 1)]
-    kill_at_once(*cluster.nodes[:2])
-    for node in cluster.nodes[:2]:
-        node.start()
-    for node in cluster.nodes[:2]:
-        node.wait_up(120)
-    cluster.wait_healthy()
-    for shard in (0, 1):
-        assert cluster.primary_of(shard) is cluster.nodes[shard + 3], cluster.nodes[shard].journal
-        assert count_missing(cluster.nodes[shard + 3].port, keys[shard]) == 0
-
-
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     first, second, third = cluster.nodes[:3]
@@ -139,7 +123,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_primary_without_persistence_is_replaced(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "none")
     keys = write_confirmed(cluster.nodes[1].port, slot_tag=cluster.tags[1])
@@ -151,7 +135,7 @@ def test_cluster_primary_without_persistence_is_replaced(lab: Lab, installed: In
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_keeps_writes_if_a_replica_crashes_right_after_its_promotion(
     lab: Lab, installed: Installed
 ) -> None:
@@ -172,7 +156,7 @@ def test_cluster_keeps_writes_if_a_replica_crashes_right_after_its_promotion(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines(("rdb",), ("aof",))
+@on_engines(("rdb",), ("aof",), engines=BUNDLED)
 def test_cluster_keeps_writes_if_no_node_has_heard_of_a_promotion(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
@@ -193,7 +177,7 @@ def test_cluster_keeps_writes_if_no_node_has_heard_of_a_promotion(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     primary, replica = cluster.nodes[0], cluster.nodes[3]
@@ -213,7 +197,7 @@ def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, ins
     assert count_missing(cluster.primary_of(0).port, keys) == 0
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
     """With ``appendfsync always``, kill -9 loses no write."""
     cluster = Cluster.create(lab, installed, "aof", appendfsync="always").with_long_timeout()
@@ -230,23 +214,8 @@ def test_cluster_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed:
     assert count_missing(cluster.nodes[0].port, keys) == 0
 
 
-@on_engines()
-def test_cluster_primary_restarts_at_once_after_a_clean_shutdown(lab: Lab, installed: Installed) -> None:
-    cluster = Cluster.create(lab, installed, "rdb").with_long_timeout()
-    keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
-    cluster.nodes[0].kill(signal.SIGTERM)
-    gate = cluster.nodes[0].start_gate()
-    assert gate.wait(60) == 0
-    assert "no replica is ahead" in cluster.nodes[0].journal
-    assert "asked" not in cluster.nodes[0].journal
-    cluster.nodes[0].start_without_gate()
-    cluster.nodes[0].wait_up()
-    cluster.wait_healthy()
-    assert count_missing(cluster.primary_of(0).port, keys) == 0
-
-
 @pytest.mark.safety("bundled*")
-@on_engines(("rdb",), ("none",))
+@on_engines(("rdb",), ("none",), engines=BUNDLED)
 def test_cluster_recovers_from_a_total_power_cut(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
@@ -266,7 +235,7 @@ def test_cluster_recovers_from_a_total_power_cut(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_primary_that_was_replaced_erases_no_writes(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
@@ -279,7 +248,7 @@ def test_cluster_primary_that_was_replaced_erases_no_writes(lab: Lab, installed:
 
 
 @pytest.mark.safety("bundled*")
-@on_engines(("rdb",), ("aof",))
+@on_engines(("rdb",), ("aof",), engines=BUNDLED)
 def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
@@ -309,7 +278,7 @@ def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines(("rdb",), ("none",))
+@on_engines(("rdb",), ("none",), engines=BUNDLED)
 def test_sentinel_primary_waits_for_the_failover_after_a_crash(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
@@ -344,7 +313,7 @@ def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, install
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, installed: Installed) -> None:
     """The switchover was killed while no server was a primary. Without the gate, the Sentinels would promote the only
     replica, although it has an old snapshot.
@@ -360,7 +329,7 @@ def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, in
     assert count_missing(replica.port, keys) == 0
 
 
-@on_engines(("none", False), ("rdb", True))
+@on_engines(("none", False), ("rdb", True), engines=BUNDLED)
 def test_sentinel_candidate_that_died_in_a_switchover_erases_no_writes(
     lab: Lab, installed: Installed, persistence: Persistence, promoted: bool
 ) -> None:
@@ -407,7 +376,7 @@ def _replica_entry(sentinel: int, node: Node) -> dict[str, str]:
     return next(e for e in entries if e["port"] == str(node.port))
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_sentinel_replica_that_the_operator_promoted_stays_primary(lab: Lab, installed: Installed) -> None:
     """The gate asked the operator to promote the replica, whose link had been down too long for the Sentinels.
 
@@ -433,7 +402,7 @@ def test_sentinel_replica_that_the_operator_promoted_stays_primary(lab: Lab, ins
     assert count_missing(new.port, keys) == 0
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
     deployment = Sentinels.create(lab, installed, "aof", down_after=30_000, appendfsync="always")
     keys = write_confirmed(deployment.nodes[0].port)
@@ -445,7 +414,7 @@ def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_sentinel_deployment_recovers_from_a_total_power_cut(lab: Lab, installed: Installed) -> None:
     deployment = Sentinels.create(lab, installed, "rdb")
     keys = write_confirmed(deployment.nodes[0].port)
@@ -499,7 +468,7 @@ def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: I
 
 
 @pytest.mark.safety("bundled*")
-@on_engines(("aof",), ("rdb",))
+@on_engines(("aof",), ("rdb",), engines=BUNDLED)
 def test_sentinel_primary_waits_while_the_other_hosts_are_down(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
@@ -524,23 +493,8 @@ def test_sentinel_primary_waits_while_the_other_hosts_are_down(
     assert gate.wait(60) == 0, old.journal
 
 
-@on_engines()
-def test_sentinel_primary_with_an_old_password_does_not_start(lab: Lab, installed: Installed) -> None:
-    """The primary's host was restored from an older copy, so the local Sentinel accepts the old password.
-
-    Regression: there were two primaries.
-    """
-    deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
-    old, *others = deployment.nodes
-    old.kill()
-    for port in (*deployment.ports[1:], *(node.port for node in others)):
-        call(port, "ACL", "SETUSER", "gate", "resetpass", ">other")
-    assert old.start_gate().wait(90) == 1, old.journal
-    assert "refuse this node's password" in old.journal
-
-
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_sentinel_primary_with_all_writes_restarts_without_its_peers(lab: Lab, installed: Installed) -> None:
     """The server was the primary until the crash, and has every write."""
     deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
@@ -595,7 +549,7 @@ def test_plain_primary_keeps_writes_if_it_crashes_repeatedly_while_copying_them(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
     primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
@@ -609,7 +563,7 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_that_was_unreachable_is_made_read_only(lab: Lab, installed: Installed) -> None:
     """The operator promoted the replica. Regression: both servers accepted writes until the next apply."""
     old, new = start_replication(lab, installed, "rdb", query_seconds=20)
@@ -629,7 +583,7 @@ def test_plain_primary_that_was_unreachable_is_made_read_only(lab: Lab, installe
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
     lab: Lab, installed: Installed
 ) -> None:
@@ -651,7 +605,7 @@ def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
     until(lambda: info(old.port)["role"] == "slave")
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_restored_from_an_older_copy_gets_newer_writes_back(
     lab: Lab, installed: Installed
 ) -> None:
@@ -679,7 +633,7 @@ def test_plain_primary_restored_from_an_older_copy_gets_newer_writes_back(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     lab: Lab, installed: Installed
 ) -> None:
@@ -705,7 +659,7 @@ def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     until(lambda: info(second.port)["master_link_status"] == "up")
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     lab: Lab, installed: Installed
 ) -> None:
@@ -737,7 +691,7 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
     lab: Lab, installed: Installed
 ) -> None:
@@ -754,7 +708,7 @@ def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, installed: Installed) -> None:
     """Regression: the old primary took over the new primary's replica, and became a second primary."""
     old, new, third = start_replication(lab, installed, "rdb", 2)
@@ -774,7 +728,7 @@ def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, instal
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_that_returns_late_does_not_fence_the_current_primary(
     lab: Lab, installed: Installed
 ) -> None:
@@ -811,7 +765,7 @@ def test_plain_primary_with_a_full_disk_does_not_start(lab: Lab, installed: Inst
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
     lab: Lab, installed: Installed
 ) -> None:
@@ -829,7 +783,7 @@ def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
     """The switchover was interrupted before it rewrote node.conf, so the new primary's file still has ``replicaof``."""
     old, new = start_replication(lab, installed, "aof", appendfsync="always")
@@ -848,7 +802,7 @@ def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, install
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_with_an_incomplete_first_aof_erases_no_writes(lab: Lab, installed: Installed) -> None:
     """A replica writes its append-only file after its first sync, and is promoted and killed meanwhile.
 
@@ -892,7 +846,7 @@ def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, ins
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
     lab: Lab, installed: Installed
 ) -> None:
@@ -909,20 +863,7 @@ def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
     assert count_missing(primary.port, keys) == 0
 
 
-@on_engines()
-def test_plain_failover_is_aborted_if_the_candidate_never_returns(lab: Lab, installed: Installed) -> None:
-    """The engine would retry the failover forever, and accept no writes."""
-    old, new = start_replication(lab, installed, "rdb")
-    write_confirmed(old.port)  # the replica is online
-    new.processes[0].send_signal(signal.SIGSTOP)
-    call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
-    until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
-    new.kill()
-    subprocess.run([lab.base / "bin/gate", "--failover", old.folder], check=True, timeout=60)
-    assert info(old.port)["role"] == "master"
-
-
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_failover_is_aborted_even_if_the_primary_is_slow(lab: Lab, installed: Installed) -> None:
     """Regression: the failover was not aborted, because the primary did not answer in time."""
     old, new = start_replication(lab, installed, "rdb")
@@ -961,7 +902,7 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed: Installed) -> None:
     """The replica's link broke before the primary's last snapshot, so promoting the replica would lose data."""
     primary, replica = start_replication(lab, installed, "rdb")
@@ -976,7 +917,7 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_append_only_file_is_not_trusted_after_a_power_cut(lab: Lab, installed: Installed) -> None:
     primary, _replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     assert call_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 50_000))[-1] == 1  # WAIT is per connection

@@ -22,7 +22,7 @@ def hook_mode(server):
 
 @pytest.mark.parametrize("engine", [available()[0], available()[-1]], ids=str)
 def test_no_server_restarts_and_no_write_fails(tmp_path, engine):
-    site = Site(tmp_path, "standalone", 2, engine=engine)
+    site = Site(tmp_path, "standalone", 2, engine=engine, failover="fast")
     site.write()
     try:
         site.apply()

@@ -14,9 +14,11 @@ from tests.live.endpoint.test_endpoint import READY
 from tests.live.servers import available, until
 from tests.live.site import NO_RETRY, Site, TlsSite
 from tests.live.writer import Writer
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 each_engine = pytest.mark.parametrize("engine", available(), ids=str)
+one_engine = pytest.mark.parametrize("engine", available()[-1:], ids=str)
 
 
 @contextmanager
@@ -95,8 +97,7 @@ def test_a_new_cluster_needs_three_shards(tmp_path):
     site.run("plan").error(2, "needs 3 shards")
 
 
-@each_engine
-@pytest.mark.parametrize("persistence", ["rdb+aof", "none"])
+@pytest.mark.parametrize(("persistence", "engine"), paired(["rdb+aof", "none"], available()), ids=str)
 def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine, persistence):
     common = f"persistence: {persistence}\n"
     with deployed(Site(tmp_path, "sentinel", 7, engine=engine), common) as site:
@@ -117,9 +118,8 @@ def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine, persistence
         assert (site.client().dbsize(target_nodes="primaries"), site.apply()) == (keys, [])
 
 
-@each_engine
-def test_with_tls_and_to_three_shards_at_once(tmp_path, engine):
-    with deployed(TlsSite(tmp_path, "standalone", 6, engine), "tls: true\nreplicas: 1\n") as site:
+def test_with_tls_and_to_three_shards_at_once(tmp_path):
+    with deployed(TlsSite(tmp_path, "standalone", 6, available()[0]), "tls: true\nreplicas: 1\n") as site:
         site.admin(site.port).mset({str(n): n for n in range(100)})
         to_cluster(site, "tls: true\n")
         site.run("apply", *READY).ok()
@@ -127,7 +127,7 @@ def test_with_tls_and_to_three_shards_at_once(tmp_path, engine):
 
 
 @pytest.mark.safety("valkey*")
-@each_engine
+@one_engine
 def test_a_crash_of_either_primary_halfway_loses_no_write(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
         to_cluster(site, "shards: 1\n")
@@ -144,7 +144,7 @@ def test_a_crash_of_either_primary_halfway_loses_no_write(tmp_path, engine):
         assert (origin.info()["role"], site.apply()) == ("master", [])
 
 
-@each_engine
+@one_engine
 def test_apply_ends_each_state_that_an_accident_leaves(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
         origin = site.admin(site.port)

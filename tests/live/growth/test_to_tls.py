@@ -17,10 +17,11 @@ from redkeep.model.network.tlsstage import TLS_OFFSET
 from tests.killed import killed_after
 from tests.live.endpoint import test_endpoint
 from tests.live.endpoint.test_endpoint import READY
-from tests.live.growth.test_to_cluster import deployed, each_engine
-from tests.live.servers import until
+from tests.live.growth.test_to_cluster import deployed, one_engine
+from tests.live.servers import available, until
 from tests.live.site import NO_RETRY, Site
 from tests.live.writer import Writer
+from tests.pairing import paired
 from tests.releases.released import WITH_JOBS, Released
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
@@ -61,8 +62,11 @@ def change(site, text):
     assert (status["state"], site.apply()) == ("ok", []), status
 
 
-@each_engine
-@pytest.mark.parametrize(("mode", "count"), [("standalone", 2), ("sentinel", 2), ("cluster", 6)])
+@pytest.mark.parametrize(
+    ("mode", "count", "engine"),
+    paired([("sentinel", 2), ("cluster", 6), ("standalone", 2)], available()),
+    ids=str,
+)
 def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
     common = "replicas: 1\n"
     with deployed(Site(tmp_path, mode, count, engine=engine), common) as site:
@@ -87,7 +91,7 @@ def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
 
 
 @pytest.mark.safety("valkey*")
-@each_engine
+@one_engine
 def test_a_crash_halfway_loses_no_write_and_no_clear_client_is_left(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 2, engine=engine), "replicas: 1\n") as site:
         primary = site.admin(site.port)

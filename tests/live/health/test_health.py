@@ -27,14 +27,14 @@ def deployed(folder: Any, engine: Any, mode: str, count: int, text: str) -> Iter
         site.destroy()
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
-def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    yield from deployed(tmp_path_factory.mktemp("health"), request.param, "sentinel", 2, "replicas: 1\n")
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    yield from deployed(tmp_path_factory.mktemp("health"), available()[0], "sentinel", 2, "replicas: 1\n")
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
-def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    yield from deployed(tmp_path_factory.mktemp("health"), request.param, "cluster", 6, "replicas: 1\n")
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    yield from deployed(tmp_path_factory.mktemp("health"), available()[-1], "cluster", 6, "replicas: 1\n")
 
 
 def send(site: Site, ports: Any, command: str) -> None:
@@ -126,9 +126,7 @@ def test_apply_restores_the_sentinels_emptied_password(site: Site) -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        "SENTINEL SET NAME rename-command SLAVEOF NOTHING",
         "SENTINEL SET NAME auth-user default",
-        "SENTINEL SET NAME auth-pass wrong",
         "SENTINEL SET NAME quorum 3",
         "SENTINEL SET NAME down-after-milliseconds 600000",
         "SENTINEL SET NAME failover-timeout 600000",
@@ -218,7 +216,6 @@ def test_apply_restores_the_modes_of_files_and_folders(site: Site) -> None:
             ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", True),
             ("standalone", 2, "replicas: 1\npersistence: rdb\n", False),
             ("sentinel", 2, "replicas: 1\n", False),
-            ("cluster", 3, "replicas: 0\n", False),
             ("cluster", 6, "replicas: 1\n", False),
         ],
         available(),

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.live
 
 @pytest.mark.parametrize(("mode", "servers"), [("sentinel", 3), ("standalone", 1)])
 def test_the_advice_restarts_a_hung_primary(tmp_path, mode, servers):
-    site = Site(tmp_path, mode, servers)
+    site = Site(tmp_path, mode, servers, failover="fast" if mode == "sentinel" else "")
     site.write(f"replicas: {servers - 1}\npersistence: rdb+aof\nappendfsync: always\n")
     site.apply()
     site.run.timeout = 100

@@ -16,9 +16,9 @@ from tests.live.servers import available, until
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
-def site(request, tmp_path_factory):
-    yield from deployed(tmp_path_factory.mktemp("back"), request.param, "sentinel", 2, "replicas: 1\n")
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    yield from deployed(tmp_path_factory.mktemp("back"), available()[-1], "sentinel", 2, "replicas: 1\n")
 
 
 def follow(site, words, command):
@@ -86,8 +86,7 @@ def take_keys_away(site, port, *keys):
 @pytest.mark.parametrize(
     ("engine", "mode", "count", "persistence"),
     [
-        (available()[0], "standalone", 2, "rdb"),
-        (available()[-1], "sentinel", 2, "aof"),
+        (available()[-1], "standalone", 2, "rdb"),
         (available()[0], "sentinel", 2, "aof"),
     ],
     ids=str,

@@ -97,7 +97,7 @@ def write_on_all_disks(primary, *replicas, slot_tag=""):
     return keys
 
 
-@on_engines(("halved",), ("zeros",), ("garbage",))
+@on_engines(("halved",), ("zeros",), ("garbage",), engines=BUNDLED)
 def test_cluster_replica_replaces_a_primary_with_a_damaged_file_after_a_power_cut(lab, installed, damage):
     cluster = Cluster.create(lab, installed, "aof")
     old, new = cluster.nodes[0], cluster.nodes[3]
@@ -139,7 +139,7 @@ def test_zeros_at_the_end_of_the_only_copy_do_not_keep_the_server_down(lab, inst
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_manifest_that_lost_its_last_line_hides_no_writes(lab, installed):
     (node,) = lab.servers(installed, "standalone", 1, "aof")
     node.prepare()
@@ -162,7 +162,7 @@ def test_primary_whose_first_start_failed_has_lost_nothing(lab, installed):
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
     keys = write_on_all_disks(primary, replica)
@@ -182,7 +182,7 @@ def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, install
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_file_that_was_cut_after_a_clean_shutdown_is_not_trusted(lab, installed):
     primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     keys = write_on_all_disks(primary, replica)
@@ -198,7 +198,7 @@ def test_file_that_was_cut_after_a_clean_shutdown_is_not_trusted(lab, installed)
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_former_primary_keeps_the_writes_that_it_accepted_alone(lab, installed):
     deployment = Sentinels.create(lab, installed, "aof")
     old, *replicas = deployment.nodes
@@ -330,7 +330,7 @@ def test_return_to_a_snapshot_is_recorded_and_the_record_expires(lab, installed)
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_primary_accepts_no_write_until_the_sentinels_see_it(lab, installed):
     """An election that begins as the primary starts must not meet a primary that accepts writes."""
     deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
@@ -350,7 +350,7 @@ def test_primary_accepts_no_write_until_the_sentinels_see_it(lab, installed):
     assert count_missing(deployment.primary().port, keys) == 0
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_held_primary_is_released_when_the_sentinels_see_it(lab, installed):
     deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
     old, *replicas = deployment.nodes
@@ -365,7 +365,7 @@ def test_held_primary_is_released_when_the_sentinels_see_it(lab, installed):
     assert [record for node in deployment.nodes for record in records(node)] == []
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_replica_that_missed_the_election_is_promoted_without_a_long_wait(lab, installed):
     deployment = Sentinels.create(lab, installed, "aof")
     old, new, other = deployment.nodes
@@ -412,7 +412,7 @@ def test_append_only_file_that_was_switched_on_without_a_restart_is_trusted(lab,
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_with_a_damaged_file_copies_its_replica_after_a_power_cut(lab, installed):
     primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     keys = write_on_all_disks(primary, replica)
@@ -425,7 +425,7 @@ def test_plain_primary_with_a_damaged_file_copies_its_replica_after_a_power_cut(
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_plain_primary_does_not_take_its_role_back_from_a_promoted_replica(lab, installed):
     old, new = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     write_confirmed(old.port)
@@ -469,7 +469,7 @@ def test_plain_primary_takes_its_role_back_if_both_servers_follow_each_other(lab
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed):
     primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
@@ -483,7 +483,7 @@ def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed
     assert count_missing(primary.port, keys) == 0
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_cluster_primary_is_not_replaced_just_after_its_return(lab, installed):
     """Its restarted replica could be elected as soon as it had copied the primary, which accepted writes by then."""
     cluster = Cluster.create(lab, installed, "aof", wait_peers_seconds=10)

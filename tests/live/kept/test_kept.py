@@ -32,7 +32,7 @@ def deployed(site, settings):
         site.destroy()
 
 
-@pytest.fixture(params=available(), ids=str, scope="module")
+@pytest.fixture(params=available()[-1:], ids=str, scope="module")
 def binary(request):
     return request.param
 

@@ -24,7 +24,8 @@ def look(site, port):
 
 
 def replicated(folder, build, mode, persistence):
-    site = Site(folder, mode, SHAPES[mode], engine=build.binary)
+    failover = "" if mode == "standalone" else "fast"
+    site = Site(folder, mode, SHAPES[mode], engine=build.binary, failover=failover)
     return deployed(site, f"replicas: 1\npersistence: {persistence}\naccept_risk: true\n")
 
 

@@ -52,10 +52,10 @@ def make_cluster(old: Server) -> None:
     until(lambda: "cluster_state:ok" in old.client().execute_command("CLUSTER", "INFO"))
 
 
-@pytest.mark.parametrize("mode", ["standalone", "cluster", "sentinel"])
+@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
 def test_back_repairs_writes_that_the_old_version_skipped(mode: str, tmp_path: Path) -> None:
     """Redis 8 replicates HINCRBYFLOAT as HSETEX, which Redis 6.2 lacks."""
-    site = Site(tmp_path, mode, 1 if mode == "standalone" else 3, engine=binary_of("redis-8.8"))
+    site = Site(tmp_path, mode, 3, engine=binary_of("redis-8.8"))
     site.write("replicas: 0\n" if mode == "cluster" else "")
     with ExitStack() as stack:
         stack.callback(site.destroy)

@@ -99,6 +99,10 @@ def following(site: Site, old: Server) -> None:
         migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
 
 
+#: A standalone server takes the steps of the mode sentinel, without those for replicas and Sentinels.
+with_several_servers = pytest.mark.parametrize("site", ["cluster", "sentinel"], indirect=True)
+
+
 @pytest.mark.safety("standalone")
 def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
     with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
@@ -123,6 +127,7 @@ def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
 
 
 @pytest.mark.usefixtures("following")
+@with_several_servers
 def test_new_server_replicates_again_after_it_crashes(site: Site, old: Server) -> None:
     new = site.admin(site.port)
     before = new.info("server")
@@ -133,6 +138,7 @@ def test_new_server_replicates_again_after_it_crashes(site: Site, old: Server) -
 
 
 @pytest.mark.usefixtures("following")
+@with_several_servers
 def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Server) -> None:
     migrate(site, "--cut-over")
     new = site.admin(site.port)
@@ -154,6 +160,7 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
 
 @pytest.mark.parametrize("host_died", [False, True])
 @pytest.mark.usefixtures("following")
+@with_several_servers
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
     """With ``host_died``, the cut-over script on the host is killed too."""
     stored = StoredRequests(site.admin(site.port))

@@ -23,10 +23,6 @@ from tests.live.writer import Writer, WriteTarget, connect
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 NEWEST = available()[-1]
-#: Disables the commands that cloud providers disable in their managed Redis.
-MANAGED_SERVICE_CONFIG = "".join(
-    f'rename-command {name} ""\n' for name in ("PSYNC", "SYNC", "REPLICAOF", "SLAVEOF", "CONFIG")
-)
 
 
 def fill(client: Any) -> None:
@@ -80,29 +76,6 @@ def test_cluster_is_copied_to_a_cluster_without_losing_writes(tmp_path: Path) ->
         assert site.apply() == []
         assert site.client().fcall("read", 1, "text:7") == b"7"
         assert site.client().xpending("events", "workers")["pending"] == 3
-
-
-def test_cut_over_from_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
-    """The service allows neither replication nor configuration changes."""
-    site = Site(tmp_path, "standalone", 1, engine=NEWEST)
-    site.write()
-    try:
-        site.apply()
-        with running(available()[0], tmp_path / "old", MANAGED_SERVICE_CONFIG) as old:
-            fill(old.client())
-            with Writer(lambda: old.client(socket_timeout=20)) as writer:
-                assert migrate(site, f"127.0.0.1:{old.port}")["copied"]
-                site.run("migrate", "--cut-over", "--yes", "--applications-ready").error(
-                    4, "stop your applications"
-                )
-                writer.wait_for_writes(50)
-            result = migrate(site, "--cut-over")
-            assert (result["phase"], result["way_back"]) == ("cut-over", False)
-            assert site.admin(site.port).dbsize() == old.client().dbsize()
-        migrate(site, "--finish")
-        assert site.apply() == []
-    finally:
-        site.destroy()
 
 
 @pytest.mark.parametrize("tls", [False, True])

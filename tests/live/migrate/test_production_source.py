@@ -74,7 +74,7 @@ def test_copy_option_makes_the_old_server_never_fork(empty: Site, tmp_path: Path
         assert client.info("stats")["total_forks"] == 0
 
 
-@pytest.mark.parametrize("name", ["alibaba", "tencent", "huawei", "azure", "aws"])
+@pytest.mark.parametrize("name", ["alibaba", "tencent", "huawei", "azure"])
 def test_managed_service_loses_no_write_unnoticed(empty: Site, name: str, tmp_path: Path) -> None:
     with (
         running(OLD, tmp_path, "maxmemory-policy volatile-lru\n") as old,

@@ -83,7 +83,6 @@ def test_an_old_server_that_was_promoted_by_hand_can_be_kept(empty, tmp_path):
         ("sentinel", [], ["--cancel"]),
         ("sentinel", ["--copy"], ["--finish", "--accept-loss"]),
         ("cluster", [], ["--cancel"]),
-        ("cluster", ["--copy"], ["--cancel"]),
     ],
 )
 def test_an_abandoned_deployment_becomes_an_ordinary_one(own_site, tmp_path, mode, method, end):

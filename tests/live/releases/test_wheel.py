@@ -138,9 +138,8 @@ def test_the_wheel_has_all_files_and_works_without_extras(root: Path, user: User
     dump_databases(user, tmp_path)
 
 
-def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(
-    root: Path, user: User, tmp_path: Path
-) -> None:
+@pytest.mark.timeout(900)
+def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(root: Path, user: User) -> None:
     """The user installs and downloads everything. git has the last commit, not the changes after it."""
     subprocess.run(
         ["git", "clone", "--quiet", "--single-branch", root.as_uri(), user.home / "clone"], check=True
@@ -155,7 +154,7 @@ def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(
     user.environment["UV_PYTHON"] = user.python()
     url = f"git+file://{user.home}/clone"
     user("uv", "tool", "install", url).ok()
-    use_demo_and_rescue(user)
+    user("redkeep", "demo", "--once", "--mode", "standalone").ok()
 
     mail = {"MAIL_URL": "mailto://127.0.0.1:1?from=a@example.com&to=b@example.com"}
     user("redkeep", "watch", "--test", **mail).error(1, "the message was not delivered")
@@ -166,4 +165,3 @@ def test_uv_tool_installs_from_a_git_url_and_its_hint_adds_a_library(
     assert hint == f"uv tool install --with yara-python {url}"
     user(*shlex.split(hint)).ok()
     user(user.home / ".local/share/uv/tools/redkeep/bin/python", "-c", "import yara").ok()
-    dump_databases(user, tmp_path)

@@ -62,7 +62,7 @@ def refuses(node):
 
 
 @pytest.mark.safety("bundled-20*")
-@on_engines((20, 100_000), (1, 2_000_000))
+@on_engines((20, 100_000), (1, 2_000_000), engines=BUNDLED)
 def test_stop_waits_as_long_as_the_replica_makes_progress(lab, installed, count, size):
     primary, replica = start_replication(lab, installed, "aof")
     thin_link(lab, primary, replica, 100_000)
@@ -74,7 +74,7 @@ def test_stop_waits_as_long_as_the_replica_makes_progress(lab, installed, count,
 
 
 @pytest.mark.safety("bundled*")
-@on_engines(("sentinel",), ("cluster",))
+@on_engines(("sentinel",), ("cluster",), engines=BUNDLED)
 def test_stop_switches_over_once_the_replicas_have_caught_up(lab, installed, mode):
     if mode == "cluster":
         old, *replicas = Cluster.create(lab, installed, "aof").with_long_timeout().nodes[::3]
@@ -109,7 +109,7 @@ def test_stop_does_not_wait_for_ever_and_never_resumes_writes(lab, installed):
 
 
 @pytest.mark.safety("bundled*")
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_notice_begins_before_the_first_write_that_the_replica_lacks(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
     thin_link(lab, primary, replica, 20_000)

@@ -72,7 +72,7 @@ def test_replica_and_primary_restart_without_a_full_sync(lab, installed, persist
     assert count_missing(primary.port, keys) == 0
 
 
-@on_engines()
+@on_engines(engines=BUNDLED)
 def test_former_primary_of_a_cluster_restarts_without_a_full_sync(lab, installed):
     cluster = Cluster.create(lab, installed, "rdb+aof").with_long_timeout()
     old, new = cluster.nodes[0], cluster.nodes[3]

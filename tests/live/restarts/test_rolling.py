@@ -21,10 +21,9 @@ def run_ids(site: Site) -> dict[int, str]:
     return {port: site.admin(port).info("server")["run_id"] for port in site.servers}
 
 
-@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_setting_that_needs_a_restart_loses_no_write(mode: str, tmp_path: Path) -> None:
-    count, more = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
-    site = Site(tmp_path, mode, count)
+def test_setting_that_needs_a_restart_loses_no_write(tmp_path: Path) -> None:
+    more = "replicas: 2\n"
+    site = Site(tmp_path, "sentinel", 3)
     site.write(more)
     try:
         site.apply()

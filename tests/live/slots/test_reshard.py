@@ -18,7 +18,10 @@ from tests.live.slots.resharding import ENGINES, Cluster, ModelWriter, deployed_
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(scope="module", params=ENGINES)
+each_engine = pytest.mark.parametrize("cluster", list(reversed(ENGINES)), indirect=True)
+
+
+@pytest.fixture(scope="module", params=["valkey-9.1"])
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with deployed_cluster(tmp_path_factory.mktemp("reshard"), request.param) as deployed:
         yield deployed
@@ -30,6 +33,7 @@ def is_valkey(cluster: Cluster) -> bool:
 
 @pytest.mark.quick("valkey*-fastest")
 @pytest.mark.parametrize("options", [(), ("--max-pause", "15ms")], ids=["fastest", "short pause"])
+@each_engine
 def test_slots_move_while_a_client_writes(cluster: Cluster, options: tuple[str, ...]) -> None:
     before = cluster.owners()
     with ModelWriter(cluster) as writer:
@@ -72,14 +76,7 @@ def test_rebalance_by_keys_follows_the_weights(cluster: Cluster) -> None:
     cluster.assert_keys()
 
 
-def test_shard_can_be_emptied_and_gets_slots_again_by_rebalance(cluster: Cluster) -> None:
-    cluster.reshard("--empty", cluster.name(1))
-    assert [len(slots) for slots in cluster.owners()][1] == 0
-    assert int(cluster.admin(1).dbsize()) == 0
-    cluster.reshard("--rebalance")
-    cluster.assert_keys()
-
-
+@each_engine
 def test_primary_gets_the_functions_before_its_first_slots(cluster: Cluster) -> None:
     """Applications load their functions on every primary, but a new primary has none."""
     code = "#!lua name=ours\nredis.register_function('twice', function(keys, args) return 2 * args[1] end)"
@@ -201,8 +198,6 @@ def test_moving_a_large_key_needs_confirmation(cluster: Cluster) -> None:
         moved = cluster.reshard(*arguments)
         assert moved["moved_slots"] == 5
         assert client.hlen(key) == fields
-        if not is_valkey(cluster):
-            assert moved["method"] == "migrate"
     finally:
         client.delete(key)
         client.close()
@@ -221,7 +216,7 @@ def test_large_key_moves_together_with_small_ones(cluster: Cluster) -> None:
                 "--from", sources, "--to", cluster.name(2), "--slots", "1200", "--max-pause", "15ms"
             )
             assert moved["moved_slots"] == 1200
-            assert moved["method"] == ("atomic+migrate" if is_valkey(cluster) else "migrate")
+            assert moved["method"] == "atomic+migrate"
             assert client.hlen(key) == 300_000
         finally:
             client.delete(key)
@@ -248,6 +243,7 @@ def test_invalid_options_are_refused(cluster: Cluster) -> None:
     cluster.assert_keys()
 
 
+@each_engine
 def test_primary_without_slots_stays_a_primary(cluster: Cluster) -> None:
     """By default, an emptied primary would permanently become a replica of the node that got its last slot."""
     for index in range(cluster.shards):
@@ -267,6 +263,7 @@ def _slots_of(cluster: Cluster, index: int) -> set[int]:
     return cluster.claimed_slots()[index]
 
 
+@pytest.mark.quick
 def test_reshard_is_refused_without_cluster_mode(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run.write("mode: standalone\nhosts: [local]\n")

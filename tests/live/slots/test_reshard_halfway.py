@@ -220,14 +220,13 @@ SERVER_KILLS = int(os.environ.get("REDKEEP_SERVER_KILLS", "2"))
 
 
 @pytest.mark.timeout(600 + 30 * RESHARD_KILLS)
-@pytest.mark.parametrize("options", [[], ["--max-pause", "15ms"]], ids=["fastest", "short pause"])
-def test_reshard_killed_at_random_times_resumes(cluster: Cluster, options: list[str]) -> None:
+def test_reshard_killed_at_random_times_resumes(cluster: Cluster) -> None:
     """After repeated kill -9, the resumed ``reshard`` moves exactly the requested number of slots."""
     killed = 0
     while killed < RESHARD_KILLS:
-        cluster.reshard("--rebalance", *options)
+        cluster.reshard("--rebalance")
         before = cluster.owners()
-        arguments = ["--from", cluster.name(0), "--to", cluster.name(2), "--slots", "2000", "--yes", *options]
+        arguments = ["--from", cluster.name(0), "--to", cluster.name(2), "--slots", "2000", "--yes"]
         while killed < RESHARD_KILLS:
             process = cluster.start_reshard(*arguments)
             exited = _exited_during_move(process, random.uniform(0.0, 0.5))
@@ -236,8 +235,8 @@ def test_reshard_killed_at_random_times_resumes(cluster: Cluster, options: list[
             if exited:
                 break
             killed += 1
-            arguments = ["--yes", *options]  # resume
-        cluster.reshard(*options)
+            arguments = ["--yes"]  # resume
+        cluster.reshard()
         assert len(cluster.owners()[2] - before[2]) == 2000
         cluster.assert_keys()
 

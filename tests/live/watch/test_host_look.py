@@ -16,6 +16,7 @@ from redkeep.alerts.settings import Settings
 from tests.live.receiver import Receiver
 from tests.live.servers import available
 from tests.live.site import Site
+from tests.pairing import paired
 
 
 def raw_look(base):
@@ -54,11 +55,9 @@ async def check_relay(settings, base):
         assert "note-offers" not in await asyncio.to_thread(raw_look, base)
 
 
-@pytest.mark.parametrize(
-    ("mode", "more"), [("sentinel", ""), ("cluster", "shards: 3\nreplicas: 0\n")], ids=["sentinel", "cluster"]
-)
-@pytest.mark.parametrize("binary", available(), ids=str)
-def test_look_and_marks_work_with_full_memory(tmp_path, binary, mode, more):
+@pytest.mark.parametrize(("mode", "binary"), paired(["sentinel", "cluster"], available()), ids=str)
+def test_look_and_marks_work_with_full_memory(tmp_path, binary, mode):
+    more = "shards: 3\nreplicas: 0\n" if mode == "cluster" else ""
     site = Site(tmp_path, mode, 3, engine=binary)
     site.write(more + "alerts: {to: [{env: TO}], from: hosts}\n")
     with closing(Receiver()) as receiver:

@@ -42,7 +42,7 @@ class WatchedSite(Site):
     """A primary, two replicas and Sentinels, monitored by ``redkeep watch``."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, "sentinel", 3)
+        super().__init__(folder, "sentinel", 3, failover="fast")
         # The hosts record a failover's missing writes up to a minute later, which is during another test.
         self.receiver = Receiver(ignore="some writes may be missing")
         self.run.environment = {
