@@ -14,22 +14,14 @@ import pytest
 
 from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram
 from redkeep.drill.clientwatch import RunningClient, run_client
-from tests.clients.stage import VARIANTS, Mode, Stage, staged, until
+from tests.clients.stage import Mode, Stage, staged, until
 
 
 # With package scope, pytest tests all faults on one deployment before it creates the next deployment.
-@pytest.fixture(
-    scope="package",
-    params=[
-        "cluster",
-        "sentinel-tls",
-        "sentinel",
-        "sentinel-account",
-    ],
-)
+# test_readers.py takes the same libraries through the same faults with TLS and an account.
+@pytest.fixture(scope="package", params=["cluster", "sentinel"])
 def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
-    mode, _, variant = request.param.partition("-")
-    with staged(cast(Mode, mode), tmp_path_factory.mktemp(mode), VARIANTS[variant]) as deployment:
+    with staged(cast(Mode, request.param), tmp_path_factory.mktemp(request.param)) as deployment:
         yield deployment
 
 

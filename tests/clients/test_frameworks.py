@@ -126,19 +126,18 @@ def running(project: Project, stage: Stage, folder: Path, *options: str) -> Iter
 
 
 @pytest.mark.parametrize(
-    "kind",
+    ("projects", "kind"),
     [
-        "sentinel-tls",
-        "cluster",
-        "standalone",
-        "sentinel-account",
-        "standalone-account",
+        pytest.param(QUICK, "sentinel-tls", id="quick-sentinel-tls"),
+        pytest.param(QUICK, "sentinel-account", id="quick-sentinel-account"),
+        pytest.param(QUICK, "cluster", id="quick-cluster"),
+        pytest.param(QUICK, "standalone", id="quick-standalone"),
+        pytest.param(RARE, "sentinel-tls", id="rare-sentinel-tls"),
+        pytest.param(RARE, "cluster", id="rare-cluster"),
+        pytest.param(RARE, "standalone-account", id="rare-standalone-account"),
+        pytest.param(SPRING, "sentinel-tls", id="spring-sentinel-tls"),
+        pytest.param(SPRING, "standalone", id="spring-standalone"),
     ],
-)
-@pytest.mark.parametrize(
-    "projects",
-    [QUICK, RARE, SPRING],
-    ids=["quick", "rare", "spring"],
 )
 def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
     """All projects share one deployment and one failover, because deploying and failing over are slow."""

@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.lab import why_unavailable
+from tests.pairing import paired
 
 from .catalogue import KINDS, in_lab
 from .computer import ROOT
@@ -24,8 +25,25 @@ from .setups import EDITS, first_file
 from .window import with_window
 
 KEPT = sorted(Path(__file__).with_name("kept").glob("*.history"))
+#: Kept histories that ``make test-all`` does not replay, and the tests that hold their faults.
+HELD_ELSEWHERE = {
+    "all-hosts-reboot": "lab/restarts/test_all_hosts_reboot.py",
+    "endpoint": "live/endpoint/test_endpoint.py",
+    "migration-without-a-folder-cluster": "live/migrate/test_failovers.py",
+    "migration-without-a-folder-standalone": "live/migrate/test_failovers.py",
+    "migration-without-its-operator": "live/migrate/test_following.py",
+    "missing-append-only-file": "live/failover/test_recovery.py",
+    "new-address-of-a-replica": "lab/doctor/test_advice_lab.py",
+    "poor-age-of-a-cut-off-replica": "lab/network/test_thin_links.py",
+    "poor-shutdown-after-a-burst": "lab/network/test_thin_links.py",
+    "ranges-with-a-wrong-clock": "lab/backup/test_backup_lab.py",
+    "seed-113": "it found no fault; seed-122 stands for the generated ones",
+    "seed-52": "it found no fault; seed-122 stands for the generated ones",
+    "stop-of-a-replaced-primary": "live/failover/test_switchover_faults.py",
+    "window": "lab/window/test_window.py",
+}
 #: Those of the fixed seeds are stored as text, so that a new kind of step does not change them.
-REPLAYS = [pytest.param(f, id=f.stem) for f in KEPT]
+REPLAYS = [pytest.param(f, id=f.stem) for f in KEPT if f.stem not in HELD_ELSEWHERE]
 
 NO_DEPLOYMENT = "changes no deployment"
 LEFT_OUT_COMMANDS = {
@@ -159,6 +177,7 @@ def test_a_seed_gives_the_same_history_in_another_process_and_as_text() -> None:
     assert History.parse(result.stdout) == generate(7, "lab")
 
 
+@pytest.mark.quick
 def test_shrinking_leaves_the_steps_that_matter() -> None:
     needed = [Step("flushall"), Step("restore", {"which": "oldest"})]
     noise = [step for step in generate(7).steps if step not in needed]
@@ -167,20 +186,20 @@ def test_shrinking_leaves_the_steps_that_matter() -> None:
     assert shortest == History({}, tuple(needed))
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("file", KEPT, ids=lambda file: file.stem)
 def test_kept_history_has_known_steps(file: Path) -> None:
     for step in History.parse(file.read_text()).steps:
         assert set(step.options) == set(KINDS[step.name].choices), step
 
 
-#: All faults of one mode take longer than the budget of a part of ``make test-all``.
+#: All faults together take longer than the budget of a part of ``make test-all``.
 SHARES = 5
 
 
 @pytest.mark.live
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("share", range(SHARES))
-@pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
+@pytest.mark.parametrize(("share", "mode"), paired(range(SHARES), ["standalone", "sentinel", "cluster"]))
 def test_each_fault_has_one_first_advice(mode: str, share: int, tmp_path: Path) -> None:
     setup = f"place=lab mode={mode} system=bookworm engine=redis-package hosts=3 clouds=1 clients=public failover=3000"
     setup += (
@@ -191,11 +210,9 @@ def test_each_fault_has_one_first_advice(mode: str, share: int, tmp_path: Path) 
     start = History.parse(f"start {setup}\n")
     faults = [
         Step(kind.name, {option: values[0] for option, values in kind.choices.items()})
-        for kind in KINDS.values()
-        if kind.group == "fault" and kind.fits(start.setup)
+        for kind in [kind for kind in KINDS.values() if kind.group == "fault"][share::SHARES]
+        if kind.fits(start.setup)
     ]
-    steps = [
-        step for fault in faults[share::SHARES] for step in (fault, Step("compare-advice"), Step("settle"))
-    ]
+    steps = [step for fault in faults for step in (fault, Step("compare-advice"), Step("settle"))]
     (file := tmp_path / f"advice-{mode}.history").write_text(str(History(start.setup, tuple(steps))))
     test_kept_history(file, tmp_path)

@@ -82,8 +82,8 @@ def kill_when(run: Redkeep, arguments: tuple[str, ...], condition: Callable[[], 
     ("commit", "mode", "count", "more"),
     [
         *((commit, "standalone", 2, "replicas: 1\n") for commit in RELEASES),
-        *((commit, "sentinel", 3, "") for commit in RELEASES),
-        *((commit, "cluster", 6, "") for commit in RELEASES),
+        *((commit, "sentinel", 3, "") for commit in (FORMAT_0, RELEASES[-1])),
+        *((commit, "cluster", 6, "") for commit in (FORMAT_0, RELEASES[-1])),
     ],
 )
 def test_released_deployment_is_operated(

@@ -74,9 +74,8 @@ class Tour:
 
     @contextmanager
     def deployed(self, mode: str, servers: int, more: str) -> Iterator[Site]:
-        site = Site(
-            self.folder, mode, servers, engine=available()[0]
-        )  # the first release cannot run Valkey 9.1
+        # The first release cannot run Valkey 9.1. The lines in offered/ were recorded with this failover time.
+        site = Site(self.folder, mode, servers, engine=available()[0], failover="fast")
         site.run = self.run
         site.write(more)
         try:

@@ -7,6 +7,8 @@ import pytest
 
 from redkeep.rescue.disk.helper import packed
 
+pytestmark = pytest.mark.quick
+
 PICTURE, TEXT = random.Random(1).randbytes(1 << 20), b"INSERT INTO orders\n" * 50_000
 
 

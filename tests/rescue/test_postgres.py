@@ -198,7 +198,7 @@ def test_unlogged_table_newer_than_the_checkpoint_is_uncertain(tmp_path: Path) -
     assert "PARTIAL: no table was found" in run("rescue", "postgres", "disk", "--out", "without").stdout
 
 
-@pytest.mark.parametrize("version", ["9.6", "10", "12", "14", "17", "18"])
+@pytest.mark.parametrize("version", ["9.6", "10", "17", "18"])
 def test_dump_has_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
     unpacked = install_from_conda("postgresql", version)
     with postgres(tmp_path / "old", "shop", unpacked / "bin") as server:

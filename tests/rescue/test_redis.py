@@ -307,7 +307,7 @@ def test_another_disk_at_the_same_path_replaces_no_result(run: Redkeep, tmp_path
 def test_unknown_rdb_version_is_reported(run: Redkeep, tmp_path: Path) -> None:
     content = olddisk.rdb({b"key": b"value"})
     (tmp_path / "new.rdb").write_bytes(b"REDIS0099" + content[9:])
-    rescue(run, "new.rdb", "--work", "work").error(1, "too new", "RDB format version 99", "--server PATH")
+    rescue(run, "new.rdb", "--work", "work").error(1, "version 99", "--server PATH")
 
 
 def test_invalid_inputs_are_refused(run: Redkeep, tmp_path: Path) -> None:

@@ -70,7 +70,12 @@ class Cuts:
         self.value = value
 
 
-@pytest.mark.parametrize("mode", MODES)
+def pytest_generate_tests(metafunc):
+    """``make sweep`` runs every mode. A tier runs two, which between them have every command and both stores."""
+    if "mode" in metafunc.fixturenames:
+        metafunc.parametrize("mode", ["single", "cluster"] if metafunc.config.option.tier else list(MODES))
+
+
 def test_done_means_on_disk(fresh_lab, tmp_path, mode):  # noqa: F811
     count, text = MODES[mode]
     hosts = ["a11", "a12", "a13"][:count]

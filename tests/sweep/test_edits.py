@@ -80,6 +80,7 @@ def test_no_edit_of_a_batch_overwrites_another(schema: Schema) -> None:
             assert [value_at(file, edit.path) for edit in batch] == [edit.value for edit in batch]
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("wrong", [EIGHT[5:6], EIGHT[1::5]], ids=["one edit", "only together"])
 def test_search_finds_the_smallest_edit(wrong: list[Edit]) -> None:
     def attempt(edits: Sequence[Edit]) -> Verdict:
@@ -90,6 +91,7 @@ def test_search_finds_the_smallest_edit(wrong: list[Edit]) -> None:
     assert {edit.key for edits, _ in found for edit in edits} == {edit.key for edit in EIGHT}
 
 
+@pytest.mark.quick
 def test_search_drops_refused_settings_at_once() -> None:
     replies = [Verdict(REFUSED_UNCHANGED, keys=frozenset(["settings.a", "settings.h"])), Verdict(DONE)]
     found = [edits for edits, _ in verdicts(EIGHT, lambda edits: replies.pop(0))]
@@ -101,6 +103,7 @@ def test_sweep_imports_nothing_of_the_product() -> None:
     assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True) == "False\n"
 
 
+@pytest.mark.quick
 def test_an_interrupted_search_does_not_record_a_failing_batch_as_done() -> None:
     outcomes, recorded = ["data", DONE, DONE], []
 

@@ -1,4 +1,4 @@
-"""The cases of the sweep."""
+"""A fixed part of the sweep."""
 
 from __future__ import annotations
 
@@ -7,9 +7,19 @@ import pytest
 from tests.lab import why_unavailable
 
 from . import table
-from .runner import CASES, attempt
+from .runner import attempt
+from .trial import Case
+
+#: Each kind of port with and without TLS, and with and without the filter. Standalone has no further kind.
+CASES = [
+    Case("sentinel", tls=True, allow_from=True),
+    Case("sentinel", tls=False, allow_from=False),
+    Case("cluster", tls=True, allow_from=False),
+    Case("cluster", tls=False, allow_from=True),
+]
 
 
+@pytest.mark.quick
 def test_chinese_table_has_the_same_results():
     english, chinese = ([row[2:] for row in table.rows(page)[1:]] for page in ("access.md", "access.zh.md"))
     assert chinese == english

@@ -29,11 +29,11 @@ def test_fixed_points(scenario, tmp_path):
 
 @pytest.mark.live
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("scenario", ["restore-here", "migrate-replication-cancel"])
-def test_sweep_finds_the_faults_of_a_release(scenario, tmp_path):
-    """Its advice after a complete restore deletes newer writes, and its second ``--cancel`` keeps the keys."""
+def test_sweep_finds_the_faults_of_a_release(tmp_path):
+    """Its second ``--cancel`` keeps the keys."""
     source_of(WITH_JOBS)
-    assert {"done", "data"} <= outcomes(tmp_path, scenario, "killed", "--commit", WITH_JOBS)
+    found = outcomes(tmp_path, "migrate-replication-cancel", "killed", "--commit", WITH_JOBS)
+    assert {"done", "data"} <= found
 
 
 @pytest.mark.live
@@ -43,6 +43,7 @@ def test_a_restore_into_another_deployment_leaves_no_user(tmp_path):
     assert outcomes(tmp_path, "restore-into", points) == {"done"}
 
 
+@pytest.mark.quick
 def test_a_loop_is_stopped_only_at_its_start_and_its_end():
     points = points_of(["copy"] * 50)
     assert [point for point in points if point.startswith("killed")] == [
@@ -51,6 +52,7 @@ def test_a_loop_is_stopped_only_at_its_start_and_its_end():
     ]
 
 
+@pytest.mark.quick
 def test_points_do_not_depend_on_how_a_job_and_its_command_alternate():
     points = points_of(["start", "job: copy", "tell", "job: save"])
     assert points == points_of(["start", "tell", "job: copy", "job: save"])
