@@ -24,7 +24,6 @@ from typing import Any
 
 from tests.lab import Lab
 from tests.lab.backup.test_backup_lab import CREDENTIALS
-from tests.lab.machines.cgroups import lab_groups
 from tests.lab.site import NAME, Site
 from tests.live.servers import downloaded
 from tests.releases.released import FORMAT_1, Released
@@ -52,11 +51,9 @@ for name in $($backup list | grep -v proved | grep -o '"name": "[^"]*{host}-[0-9
 done"""
 
 
-def busy_seconds() -> float:
+def busy_seconds(lab: Lab) -> float:
     """The processor time that the hosts have used, without the store, the operator's computer and ``lab.exec``."""
-    unified = lab_groups(f"{os.getpid()}-*")[0]
-    (group,) = unified.parent.glob(unified.name)
-    return int((group / "cpu.stat").read_text().split("usage_usec")[1].split()[0]) / 1e6
+    return sum(map(lab.processor_seconds, lab.hosts))
 
 
 def link_bytes(lab: Lab) -> int:
@@ -87,9 +84,9 @@ def measure(lab: Lab, folder: Path, what: str, work: Callable[[], Any]) -> None:
             peaks.append(own_memory(folder))
 
     threading.Thread(target=watch_memory, daemon=True).start()
-    sent, busy, begun = link_bytes(lab), busy_seconds(), time.perf_counter()
+    sent, busy, begun = link_bytes(lab), busy_seconds(lab), time.perf_counter()
     work()
-    seconds, busy, sent = time.perf_counter() - begun, busy_seconds() - busy, link_bytes(lab) - sent
+    seconds, busy, sent = time.perf_counter() - begun, busy_seconds(lab) - busy, link_bytes(lab) - sent
     done.set()
     memory = " | ".join(f"{max(each) / 1000:.0f} MB" for each in zip(*peaks, strict=True))
     load = os.getloadavg()[0]

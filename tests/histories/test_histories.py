@@ -15,9 +15,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.lab import why_unavailable
+from tests.lab.machines import cgroups
 from tests.pairing import paired
 
-from .catalogue import KINDS, in_lab
+from .catalogue import KINDS, in_lab, is_poor
 from .computer import ROOT
 from .generator import generate, shrink
 from .script import History, Step
@@ -78,7 +79,10 @@ LEFT_OUT_KEYS = {
 @pytest.mark.parametrize("file", REPLAYS)
 def test_kept_history(file: Path, tmp_path: Path) -> None:
     """Runs in a process of its own, because a history moves its threads into the lab's network."""
-    if in_lab(History.parse(file.read_text()).setup) and (reason := why_unavailable()):
+    setup = History.parse(file.read_text()).setup
+    if in_lab(setup) and (reason := why_unavailable()):
+        pytest.skip(reason)
+    if is_poor(setup) and (reason := cgroups.why_missing("io") or cgroups.why_missing("memory")):
         pytest.skip(reason)
     command = [sys.executable, "-m", "tests.histories", "replay", str(file), "--into", str(tmp_path)]
     with subprocess.Popen(

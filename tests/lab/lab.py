@@ -80,14 +80,12 @@ class Lab:
             raise LabUnavailable(reason)
         self.hosts: dict[str, Host] = hosts_of(hosts)
         self._layers, self._shared, self._witness = layers, shared, witness
-        prepare(host.distribution for host in self.hosts.values())
-        cgroups.sweep()
         self._instance = f"{os.getpid()}-{secrets.token_hex(3)}"
-        controllers = ["blkio"] * poor + ["memory"] * bool(memory)
-        limited = [cgroups.limiting_group(name, self._instance) for name in controllers]
+        cgroups.sweep()
+        self._groups = cgroups.Tree(self._instance, ["io"] * poor + ["memory"] * bool(memory))
+        prepare(host.distribution for host in self.hosts.values())
         self.directory = Path(tempfile.gettempdir()) / f"{_PREFIX}{self._instance}"
         self._lock = claim_directory(self.directory)
-        self._groups = [*cgroups.lab_groups(self._instance), *limited]
         self._keeper = self._start_keeper()
         self._children, self._stalls = ExitStack(), ExitStack()
         self._machines: dict[str, Machine] = {}
@@ -105,6 +103,7 @@ class Lab:
 
     def _build(self) -> None:
         self._init_pid = self._read_init_pid()
+        self._groups.create()
         self.ssh = Ssh(self.directory / "ssh")
         self._network = Network(self._init_pid, self.hosts)
         self.network = NetworkFaults(self._network, self.hosts, self._init_pid)
@@ -124,7 +123,7 @@ class Lab:
             name: Machine(
                 host,
                 self._init_pid,
-                self._groups,
+                cgroups.Group(self._groups, name),
                 logs / f"{name}.log",
                 real_disk=self._real_disks,
                 memory=min(self._memory, hardware.QUARTER_GB) if name == self._witness else self._memory,
@@ -161,7 +160,8 @@ class Lab:
         except subprocess.TimeoutExpired:
             self._keeper.kill()
             self._keeper.wait()
-        keeper.remove_leftovers(self.directory, self._groups)
+        shutil.rmtree(self.directory, ignore_errors=True)
+        cgroups.remove(self._groups.directories)
         self._children.close()
 
     def __enter__(self) -> Self:
@@ -222,6 +222,10 @@ class Lab:
     def processor_seconds(self, name: str, groups: str = ".") -> float:
         """Returns what the host has used since its boot, or its control groups that match a pattern."""
         return self._machines[name].processor_seconds(groups)
+
+    def oom_kills(self, name: str) -> int:
+        """Returns the number of processes that the host's memory limit has killed since the host was powered on."""
+        return self._machine(name).group.oom_kills()
 
     def root_of(self, name: str) -> Path:
         """Returns a host's root directory. Tests can read and write it whether the host is on or off."""
@@ -356,7 +360,7 @@ class Lab:
         argv = [sys.executable, "-I", keeper.__file__, str(own_pidfd), str(self.directory)]
         try:
             return subprocess.Popen(
-                [*argv, *map(str, self._groups)],
+                [*argv, *map(str, self._groups.directories)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,

@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 
 from tests import kernel
-from tests.lab.machines.cgroups import lab_groups
+from tests.lab.machines.cgroups import Tree
 
 from .errors import LabError, LabUnavailable, output_of
 
@@ -46,7 +46,7 @@ def why_unavailable() -> str | None:
     if missing:
         return f"the lab needs {', '.join(missing)}: install what tests/lab/packages.txt lists"
     try:
-        groups = lab_groups("trial")
+        groups = Tree("trial").directories
         output_of(["unshare", "--mount", "--net", "--pid", "--fork", "sh", "-c", _TRIAL_SCRIPT])
     except (LabError, LabUnavailable) as reason:
         return f"this machine cannot run a lab: {reason}"

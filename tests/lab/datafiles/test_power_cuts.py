@@ -66,4 +66,5 @@ def test_a_small_host_shows_its_memory_and_has_no_more(fresh_lab):
         for megabytes, fits in ((100, True), (500, False)):
             use = f"systemd-run -q --wait dd if=/dev/zero of=/dev/null bs={megabytes}M count=1"
             assert (lab.exec("a11", use, check=False).returncode == 0) is fits
+        assert lab.oom_kills("a11") == 1
         cut(lab, "a11")

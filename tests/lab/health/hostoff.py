@@ -27,11 +27,9 @@ MODES = {
 }
 
 
-def deploy(
-    fresh_lab: LabFactory, folder: Path, shape: str, hosts: tuple[str, ...] = HOSTS
-) -> tuple[Site, str]:
+def deploy(fresh_lab: LabFactory, folder: Path, shape: str) -> tuple[Site, str]:
     """Returns the site, whose servers all have ``MISTAKES``, and the ID of a backup of ``KEYS``."""
-    site = Site.at(fresh_lab(hosts, shared="/mnt/backups"), folder)
+    site = Site.at(fresh_lab(HOSTS, shared="/mnt/backups"), folder)
     site.write(shape + SETTINGS)
     site.apply()
     write(site, KEYS)

@@ -11,6 +11,8 @@ from pathlib import Path
 
 from tests.lab.errors import LabError
 
+from . import cgroups
+
 #: ``$1`` is the mount point. The image is a file in the lab's memory.
 MOUNT_EXT4 = 'mount -o loop,noinit_itable "$1.img" "$1"'
 MAKE_EXT4 = (
@@ -99,7 +101,7 @@ def best_available():
     if reason := why_no_real_disks():
         print(f"the hosts' disks lose nothing: {reason}")
         return {}
-    if not Path("/sys/fs/cgroup/memory").is_dir():
-        print("the hosts have no memory limit: this kernel has no cgroup v1")
+    if reason := cgroups.why_missing("memory"):
+        print(f"the hosts have no memory limit: {reason}")
         return {"real_disks": True}
     return {"memory": ONE_GB}

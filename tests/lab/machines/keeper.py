@@ -8,8 +8,8 @@ with the last process.
 - The keeper is killed: the child asked the kernel to be killed with its parent.
 - The child is killed: its pidfd becomes readable here.
 
-The keeper then removes the empty control groups and DIRECTORY. To start quickly, it imports nothing from this
-package.
+The keeper then removes the empty control groups and DIRECTORY. To start quickly, it loads cgroups.py without the
+rest of this package.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Sequence
+from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 
 _CLONE_NEWNS, _CLONE_NEWPID = 0x00020000, 0x20000000
 _PR_SET_PDEATHSIG = 1
@@ -33,6 +33,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 def main() -> None:
     owner, directory, groups = int(sys.argv[1]), Path(sys.argv[2]), [Path(name) for name in sys.argv[3:]]
+    cgroups = _load_cgroups()
     os.setsid()
     for name in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(name, signal.SIG_IGN)
@@ -55,7 +56,8 @@ def main() -> None:
         _wait_for_any(owner, pidfd_open(init_pid), sys.stdin.fileno())
     os.kill(init_pid, signal.SIGKILL)
     os.waitpid(init_pid, 0)
-    remove_leftovers(directory, groups)
+    shutil.rmtree(directory, ignore_errors=True)
+    cgroups.remove(groups)
 
 
 def pidfd_open(pid: int) -> int:
@@ -85,21 +87,11 @@ def _wait_for_any(*descriptors: int) -> None:
     poll.poll()
 
 
-def remove_leftovers(directory: Path, groups: list[Path]) -> None:
-    shutil.rmtree(directory, ignore_errors=True)
-    remove_groups(groups)
-
-
-def remove_groups(groups: Sequence[Path]) -> None:
-    """Removes control groups, children first, once their processes are gone."""
-    deadline = time.monotonic() + 5
-    for group in groups:
-        for path in (*sorted(group.rglob("*/"), reverse=True), group):
-            while path.is_dir() and time.monotonic() < deadline:
-                try:
-                    path.rmdir()
-                except OSError:
-                    time.sleep(0.01)
+def _load_cgroups() -> ModuleType:
+    """An empty package stands in for tests.lab, whose __init__.py would import the whole lab."""
+    package = sys.modules["tests.lab"] = ModuleType("tests.lab")
+    package.__path__ = [str(Path(__file__).parents[1])]
+    return import_module("tests.lab.machines.cgroups")
 
 
 def _unshare(flags: int) -> None:

@@ -12,7 +12,8 @@ from pathlib import Path
 from tests.lab.errors import LabError, output_of
 from tests.lab.facts import Host
 
-from . import hardware, keeper
+from . import hardware
+from .cgroups import Group
 from .namespaces import within_lab
 from .ssh import Ssh
 
@@ -35,7 +36,10 @@ while :; do
     [ $? -eq 133 ] || exit
 done
 """
-"""systemd-nspawn leaves directories in /tmp when it is killed, so it gets its own /tmp. Status 133 means reboot."""
+"""systemd-nspawn leaves directories in /tmp when it is killed, so it gets its own /tmp. Status 133 means reboot.
+
+The shell stays in the host's group. So with cgroup v2, systemd-nspawn cannot pass controllers on to the host, and the
+host has none, as with v1."""
 
 #: systemd runs these at boot and at each reload, and they find nothing to do in a container. Masked to save CPU time.
 _UNUSED_GENERATORS = (
@@ -57,23 +61,20 @@ class Machine:
         self,
         host: Host,
         keeper: int,
-        groups: Sequence[Path],
+        group: Group,
         console: Path,
         *,
         real_disk: bool,
         memory: int,
         slow_disk: bool,
     ) -> None:
-        """With ``memory``, in bytes, the last of the ``groups`` is that of the memory controller.
-
-        With ``slow_disk``, the one before it is that of the blkio controller.
-        """
+        """``memory``, in bytes, needs a ``group`` with the controller memory, and ``slow_disk`` one with io."""
         self._real_disk, self._memory, self._slow_disk = real_disk, memory, slow_disk
         self._mount_root: list[str] = []
         self.host = host
         self.console = console
         self._keeper = keeper
-        self._groups = [group / host.name for group in groups]
+        self.group = group
         self._disk = f"/run/hosts/{host.name}"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -91,7 +92,7 @@ class Machine:
     def init_pid(self) -> int | None:
         """The PID of the host's systemd outside the container, or None if the host is off or has only just started."""
         try:
-            pids = (self._groups[0] / "payload/init.scope/cgroup.procs").read_text().split()
+            pids = (self.group.unified / "payload/init.scope/cgroup.procs").read_text().split()
         except OSError:
             return None
         return int(pids[0]) if pids else None
@@ -161,9 +162,9 @@ class Machine:
             output_of(within_lab(self._keeper, "sync", "-f", self._disk))
 
     def write_meminfo(self) -> None:
-        counts = dict(line.split() for line in (self._groups[-1] / "memory.stat").read_text().splitlines())
+        used = self.group.memory_used()
         with (self.root / _KERNEL_FILES_AT.lstrip("/") / "meminfo").open("r+") as file:
-            file.write(hardware.meminfo(self._memory, int(counts["total_rss"]) + int(counts["total_shmem"])))
+            file.write(hardware.meminfo(self._memory, used))
 
     def cut_disk(self) -> None:
         """Kills the host. Its disk keeps only what was synced."""
@@ -181,7 +182,7 @@ class Machine:
             raise LabError("only a poor lab has slow disks")
         write = f"dd if=/dev/zero bs={hardware.SLOW_DISK_BYTES} count=1 oflag=direct conv=notrunc,nocreat"
         script = f'echo 0 >"$1/cgroup.procs" && exec {write} of="$2/neighbour"'
-        output_of(within_lab(self._keeper, "sh", "-c", script, "sh", str(self._groups[-2]), self._disk))
+        output_of(within_lab(self._keeper, "sh", "-c", script, "sh", str(self.group.disk_only), self._disk))
 
     def mount_shared(self, path: str) -> None:
         """Mounts the disk that all hosts of the lab share."""
@@ -195,7 +196,7 @@ mount --bind /run/shared "$1"
         output_of(within_lab(self._keeper, "sh", "-c", script, "sh", f"{self._disk}/root{path}", size))
 
     def processor_seconds(self, groups: str) -> float:
-        files = (self._groups[0] / "payload").glob(f"{groups}/cpu.stat")
+        files = (self.group.unified / "payload").glob(f"{groups}/cpu.stat")
         return sum(int(file.read_text().split()[1]) for file in files) / 1e6
 
     def set_full(self, full: bool) -> None:
@@ -220,8 +221,7 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
 
     def boot(self) -> None:
         """Powers the host on. ``wait_ready`` waits for the boot to finish."""
-        for group in self._groups:
-            group.mkdir(parents=True, exist_ok=True)
+        self.group.create()
         nspawn = ["--quiet", "--boot", "--keep-unit", "--register=no", f"--machine={self.host.name}"]
         nspawn += [f"--directory={self._disk}/root", f"--network-namespace-path=/run/netns/{self.host.name}"]
         nspawn += ["--console=pipe", "--capability=CAP_NET_ADMIN", "--resolv-conf=off", "--timezone=off"]
@@ -232,12 +232,10 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
             prefix = "" if path.startswith("/proc/") else f"{self._disk}/root"
             nspawn.append(f"--bind={prefix}{_KERNEL_FILES_AT}/{Path(path).name}:{path}")
         if self._memory:
-            (self._groups[-1] / "memory.limit_in_bytes").write_text(str(self._memory - hardware.KERNEL_BYTES))
+            self.group.limit_memory(self._memory - hardware.KERNEL_BYTES)
             nspawn.append(f"--bind={_KERNEL_FILES_AT}/meminfo:/proc/meminfo")
         if self._slow_disk:
-            device = self.root.parent.stat().st_dev
-            limit = f"{os.major(device)}:{os.minor(device)} {hardware.SLOW_DISK_BYTES}"
-            (self._groups[-2] / "blkio.throttle.write_bps_device").write_text(limit)
+            self.group.limit_writes(self.root.parent.stat().st_dev, hardware.SLOW_DISK_BYTES)
         nspawn += ["systemd.unit=multi-user.target"]
         with self.console.open("ab") as console:
             self._process = subprocess.Popen(
@@ -245,7 +243,11 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
                 stdin=subprocess.DEVNULL,
                 stdout=console,
                 stderr=console,
-                env={**os.environ, **_NSPAWN_SETTINGS, "LAB_GROUPS": " ".join(map(str, self._groups))},
+                env={
+                    **os.environ,
+                    **_NSPAWN_SETTINGS,
+                    "LAB_GROUPS": " ".join(map(str, self.group.directories)),
+                },
             )
 
     def wait_ready(self, deadline: float) -> None:
@@ -277,13 +279,13 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
         self._write_cgroup("cgroup.kill", "1")
         self._process.wait(60)
         deadline = time.monotonic() + 60
-        while "populated 1" in (self._groups[0] / "cgroup.events").read_text():
+        while "populated 1" in (self.group.unified / "cgroup.events").read_text():
             if time.monotonic() > deadline:
                 raise LabError(f"{self.host.name} cannot be killed")
             time.sleep(0.005)
         self._process = None
         # A killed cgroup also kills processes that newer systemd starts directly in its children, so use new groups.
-        keeper.remove_groups(self._groups)
+        self.group.remove()
 
     def reap(self) -> None:
         """Collects the exit status of the host's process after the lab has ended, to leave no zombie."""
@@ -294,7 +296,7 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
         """Freezes or resumes all processes of the host. The kernel still accepts connections for them."""
         self._write_cgroup("cgroup.freeze", "1" if frozen else "0")
         deadline = time.monotonic() + 60
-        while f"frozen {int(frozen)}" not in (self._groups[0] / "cgroup.events").read_text():
+        while f"frozen {int(frozen)}" not in (self.group.unified / "cgroup.events").read_text():
             if time.monotonic() > deadline:
                 raise LabError(f"{self.host.name} does not freeze or thaw")
             time.sleep(0.005)
@@ -313,7 +315,7 @@ cat /dev/zero >"$1/filler" 2>/dev/null; true
         return within_lab(self._keeper, "env", f"--chdir={self._disk}/root", *argv)
 
     def _write_cgroup(self, control: str, value: str) -> None:
-        (self._groups[0] / control).write_text(value)
+        (self.group.unified / control).write_text(value)
 
     def _authorize_keys(self, home: Path, keys: str) -> None:
         owner = home.stat()

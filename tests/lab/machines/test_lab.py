@@ -18,6 +18,8 @@ from tests.lab import CLIENT_ADDRESS, Lab
 from tests.lab.conftest import LabFactory
 from tests.live.servers import until
 
+from . import cgroups
+
 _ROOT = Path(__file__).parents[3]
 
 
@@ -317,6 +319,28 @@ def test_two_labs_do_not_see_each_other(fresh_lab: LabFactory) -> None:
     first.power_cut("a11")
     assert not connects(first, "cli", first["a11"].public, timeout=0.3)
     assert connects(second, "cli", second["a11"].public)
+
+
+def test_memory_limit_outlasts_another_group_and_reports_use_and_kills() -> None:
+    if reason := cgroups.why_missing("memory"):
+        pytest.skip(reason)
+    program = "held = []\nwhile True: held.append(b'x' * (int(input()) << 20)); print(flush=True)"
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with (
+        cgroups.limited("memory") as group,
+        subprocess.Popen([sys.executable, "-c", program], **pipes) as user,
+    ):
+        group.limit_memory(60 << 20)
+        group.add(user.pid)
+        with cgroups.limited("memory"):
+            pass
+        user.stdin.write(b"30\n")
+        user.stdout.readline()
+        assert 29 << 20 < group.memory_used() < 45 << 20
+        assert group.oom_kills() == 0
+        user.communicate(b"40\n", timeout=60)
+        assert (user.returncode, group.oom_kills()) == (-signal.SIGKILL, 1)
+    assert leftovers(group.unified.parent.name) == []
 
 
 class TestCleanup:

@@ -20,6 +20,9 @@ from tests.lab import CLIENT_ADDRESS
 from tests.lab.workloads import ballast
 from tests.lab.workloads.stopwatch import Stopwatch
 
+from .hardware import QUARTER_GB
+from .test_lab import leftovers
+
 #: Two seconds at 2 Mbit/s.
 SIZE = 500_000
 
@@ -108,19 +111,30 @@ def test_ballast_makes_a_sync_slow_and_the_stopwatch_waits_for_it(fresh_lab):
     assert time.monotonic() - began > max(11, stopwatch.seconds() + 4)
 
 
+def test_a_slow_disk_does_not_use_up_the_memory(fresh_lab):
+    """The disk's image is in this machine's memory, and the file is larger than the host's."""
+    lab = fresh_lab(["a11"], poor=True, memory=QUARTER_GB)
+    lab.exec("a11", "systemd-run -q --wait dd if=/dev/zero of=/srv/file bs=1M count=200 conv=fsync")
+    assert lab.oom_kills("a11") == 0
+    began = time.monotonic()
+    lab.exec("a11", "systemd-run -q --wait dd if=/dev/zero of=/srv/file bs=1M count=60 oflag=direct")
+    assert time.monotonic() - began > 2.5
+    assert lab.exec("a11", "cat /sys/fs/cgroup/cgroup.controllers").stdout.split() == []
+
+
 def test_a_lab_that_is_killed_during_a_stall_leaves_nothing(fresh_lab):
     lab = fresh_lab(["a11"], poor=True)
     device = lab.root_of("a11").parent.stat().st_dev
     # This number changes when the loop device is detached. Another lab may take the device itself at once.
     sequence = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/diskseq")
     attached = sequence.read_text()
-    (group,) = Path("/sys/fs/cgroup/blkio").rglob(lab.directory.name)
+    assert leftovers(lab.directory.name)
     with ThreadPoolExecutor() as pool:
         pool.submit(lab.disk.stall, "a11")
         time.sleep(0.3)
         os.kill(lab.keeper_pid, signal.SIGKILL)
     lab.close()
     deadline = time.monotonic() + 60
-    while group.exists() or sequence.read_text() == attached:
+    while leftovers(lab.directory.name) or sequence.read_text() == attached:
         assert time.monotonic() < deadline
         time.sleep(0.1)

@@ -12,7 +12,6 @@ import pytest
 import redis
 
 from tests.lab.backup.test_backup_lab import BACKUP, CREDENTIALS, s3_server
-from tests.lab.machines import cgroups
 from tests.lab.machines.hardware import ONE_GB
 from tests.lab.site import Site, eventually
 
@@ -55,12 +54,6 @@ def writing(site, counts):
         stop.set()
         thread.join()
     assert written
-
-
-def kills_for_memory(lab):
-    files = list(cgroups.limiting_group("memory", lab._instance).rglob("memory.oom_control"))
-    assert files
-    return sum(int(file.read_text().split("oom_kill ")[1].split()[0]) for file in files)
 
 
 def restore_on_the_hosts(site, *words):
@@ -131,7 +124,7 @@ def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory
         assert (
             site.run("backup", "verify", restored["kept"], "--json").ok().json["keys"] == backup["keys"] - 1
         )
-    assert kills_for_memory(lab) == 0
+    assert not any(map(lab.oom_kills, lab.hosts))
 
 
 def test_a_full_server_grows_into_a_cluster_on_the_same_hosts(fresh_lab, tmp_path):
@@ -153,4 +146,4 @@ def test_a_full_server_grows_into_a_cluster_on_the_same_hosts(fresh_lab, tmp_pat
         assert sum(server.dbsize() for server in primaries) == keys
         assert {server.info()["maxmemory"] for server in primaries} == {before // 2}
         assert site.run("plan", "--json").ok().json["steps"] == []
-    assert kills_for_memory(lab) == 0
+    assert not any(map(lab.oom_kills, lab.hosts))

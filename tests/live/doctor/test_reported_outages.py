@@ -23,6 +23,7 @@ import pytest
 import redis
 
 from redkeep.model.finding import Finding
+from tests.lab.machines import cgroups
 from tests.live.deployments import cluster_ok, linked, replicated
 from tests.live.doctor.diagnosis import Diagnosis, doctor
 from tests.live.doctor.fixes import run_fix, run_lines, with_yes
@@ -245,33 +246,26 @@ def test_cluster_that_was_never_created_is_diagnosed(binary: Binary, tmp_path: P
         assert not doctor(*nodes).of("slots-uncovered")
 
 
-_MEMORY_CGROUPS = Path("/sys/fs/cgroup/memory")
-
-
-@pytest.mark.skipif(not os.access(_MEMORY_CGROUPS, os.W_OK), reason="limits memory by cgroup v1, as root")
+@pytest.mark.skipif(bool(cgroups.why_missing("memory")), reason=cgroups.why_missing("memory"))
+@pytest.mark.skipif(cgroups.in_namespace(), reason="in a cgroup namespace, the kernel logs other paths")
 @pytest.mark.report("https://github.com/redis/redis/issues/4743")
 @pytest.mark.report("https://github.com/redis/redis/issues/2174")
 def test_server_killed_for_lack_of_memory_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
-    cgroup = _MEMORY_CGROUPS / f"redkeep-test-{os.getpid()}"
-    cgroup.mkdir()
-    try:
-        (cgroup / "memory.limit_in_bytes").write_text("60M")
+    with cgroups.limited("memory") as group:
+        group.limit_memory(60 << 20)
         with running(binary, tmp_path) as server, suppress(redis.ConnectionError):
-            (cgroup / "cgroup.procs").write_text(str(server.process.pid))
+            group.add(server.process.pid)
             assert not doctor(server).of("oom-killed")
             for key in range(100):
                 server.client().set(key, os.urandom(1_000_000))
         assert server.process.wait(60) == -signal.SIGKILL
         with running(binary, tmp_path, port=server.port) as restarted:
-            (cgroup / "cgroup.procs").write_text(str(restarted.process.pid))  # simulates a restarted unit
+            group.add(restarted.process.pid)  # simulates a restarted unit
             finding = first_finding(doctor(restarted), "oom-killed")
             assert "the host had no memory left" in finding.evidence
             run_fix(finding)
             assert restarted.client().config_get("maxmemory")["maxmemory"] != "0"
             assert doctor(restarted).only("oom-killed").severity == "info"
-    finally:
-        until(lambda: not (cgroup / "cgroup.procs").read_text())
-        cgroup.rmdir()
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="strace makes fsync slow")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
 import shutil
 import signal
 import socket
@@ -11,11 +9,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 import pytest
 
 from redkeep.model.finding import Finding
+from tests.lab.machines import cgroups
 from tests.live.doctor.diagnosis import doctor
 from tests.live.servers import Server, downloaded, until
 
@@ -69,19 +67,13 @@ def stopping(server: Server, stop_s: float, run_s: float) -> Iterator[None]:
 
 @contextmanager
 def cpu_limit(server: Server, percent: int) -> Iterator[None]:
-    """Puts the server into a control group below that of the tests. Needs root and version 1 of the CPU controller."""
-    own = re.search(r"^\d+:(cpu|cpu,cpuacct):(.*)$", Path("/proc/self/cgroup").read_text(), re.MULTILINE)
-    if not own or not os.access(parent := Path(f"/sys/fs/cgroup/{own[1]}{own[2]}"), os.W_OK):
-        pytest.skip("cannot create a control group with a CPU limit")
-    group = parent / f"redkeep-test-{server.process.pid}"
-    group.mkdir()
-    try:
-        (group / "cpu.cfs_quota_us").write_text(str(percent * 1000))
-        (group / "cgroup.procs").write_text(str(server.process.pid))
+    """Limits the server to this share of one processor. Skips the test if the controller is missing."""
+    if reason := cgroups.why_missing("cpu"):
+        pytest.skip(reason)
+    with cgroups.limited("cpu") as group:
+        group.limit_processor(percent)
+        group.add(server.process.pid)
         yield
-    finally:
-        (parent / "cgroup.procs").write_text(str(server.process.pid))
-        group.rmdir()
 
 
 def fill(server: Server, count: int, call: str) -> None:

@@ -14,6 +14,7 @@ import pytest
 from redis import Redis
 
 from tests.cli import Redkeep
+from tests.lab.machines import cgroups
 from tests.live.servers import until
 from tests.ports import free_block
 
@@ -258,12 +259,12 @@ def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: DrillSite) 
     until(lambda: _is_healthy(sentinel), seconds=30)
 
 
-@pytest.mark.skipif(
-    os.geteuid() != 0 or not Path("/sys/fs/cgroup/blkio").is_dir(),
-    reason="no blkio controller here, or not root",
-)
 def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
     """Each write waits for the disk. If Redkeep is killed, the timer undoes the fault."""
+    if reason := cgroups.why_missing("io"):
+        pytest.skip(reason)
+    if cgroups.version("io") == 2 and not Path("/run/systemd/system").is_dir():
+        pytest.skip("with cgroup v2, the drill needs systemd")
     site = DrillSite(
         tmp_path, "standalone", failover="balanced", more="persistence: aof\nappendfsync: always\n"
     )
@@ -274,7 +275,7 @@ def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
         assert shard["longest_gap_ms"] > 250, "the disk allows ten writes a second; an fsync needs several"
         assert run["lost"] == 0
         pid = int(_server_pid(site, str(site.port)))
-        assert "redkeep-drill-" not in Path(f"/proc/{pid}/cgroup").read_text()
+        assert not cgroups.has_write_rate_limit(pid)
         process = subprocess.Popen(
             site.run.argv("drill", "slow-disk", "--yes", "--hold", "1"),
             cwd=site.folder,
@@ -284,10 +285,10 @@ def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
             stdout=subprocess.DEVNULL,
         )
         with process:
-            until(lambda: "redkeep-drill-" in Path(f"/proc/{pid}/cgroup").read_text(), seconds=40)
+            until(lambda: cgroups.has_write_rate_limit(pid), seconds=40)
             process.kill()
-        assert "redkeep-drill-" in Path(f"/proc/{pid}/cgroup").read_text()
-        until(lambda: "redkeep-drill-" not in Path(f"/proc/{pid}/cgroup").read_text(), seconds=40)
+        assert cgroups.has_write_rate_limit(pid)
+        until(lambda: not cgroups.has_write_rate_limit(pid), seconds=40)
     finally:
         site.run("destroy", "--yes", "--delete-data")
 
