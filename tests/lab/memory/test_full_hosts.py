@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import threading
 import time
 from functools import partial
@@ -58,7 +59,7 @@ def writing(site, counts):
 
 def restore_on_the_hosts(site, *words):
     result = site.run("restore", *words, "--yes", "--json").ok()
-    assert "this computer," not in " ".join(result.stderr.split()), result.transcript
+    assert not re.search("this computer(,| instead)", " ".join(result.stderr.split())), result.transcript
     assert result.json["loaded_files"], result.transcript
     return result.json
 
@@ -116,6 +117,10 @@ def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory
             # Each restore also gives each replica a full sync.
             assert restore_on_the_hosts(site, "--at", second)["keys"] == backup["keys"] - 1
             assert (has("{a}1"), has("{a}2")) == (0, 1)
+            # A scheduled backup follows each restore. While it lists the store, the smallest host has no memory for
+            # the next restore's safety backup, which then goes to this computer.
+            for name in names:
+                lab.exec(name, "systemctl start redkeep-shop-backup.service", check=False, timeout=600)
             if whole:
                 site.run.write(text + "engine: {flavor: valkey, source: bundled}\n")
                 site.apply()

@@ -39,6 +39,7 @@ def server(site, folder, prefix="", port=0, more=(), engine=0):
     with running(available()[engine], folder, config, port=port) as started:
         started.url = f"redis://:{site.password()}@127.0.0.1:{started.port}"
         started.own = started.client(password=site.password())
+        until(started.own.ping, what="the server to load its file")
         if prefix:
             started.own.mset({f"key:{number}": f"{prefix}{number}" for number in range(KEYS)})
         yield started
