@@ -177,6 +177,8 @@ WRITTEN, QUIET = log(0, 105, "w"), log(0)
     ("changed, not deleted", "yes", "value", WRITTEN, log(0, 200, "d"), True, True),
     ("the primary got the write, then deleted it", "yes", "missing", log(0, 105, "w", "d"),
      log(0, 106, "d", "w"), False, True),
+    ("the primary never got the write", "yes", "missing", log(0, 105, "w", "d"), log(0, 106, "d"), True, True),
+    ("the primary has no log", "yes", "missing", WRITTEN, None, True, False),
     ("that might be an equal, earlier write", "yes", "missing", log(0, 105, "w", "wd"), log(0, 106, "d", "w"), True, False),
 ])  # fmt: skip
 async def test_a_key_is_left_out_only_with_evidence(
@@ -185,7 +187,7 @@ async def test_a_key_is_left_out_only_with_evidence(
     monkeypatch.setattr(lostkeys, "read_log", lambda *_: own)
     monkeypatch.setattr(lostkeys, "_live_log", AsyncMock(return_value=live))
     primary = Target({})
-    primary.name, primary.info = "a", {"aof_enabled": "1"}
+    primary.name, primary.info = "a", {"aof_enabled": "1" if live else "0"}
     copy, loaded = (
         Stub(after_fork=after_fork, fork_time=100, since=0),
         Stub(newest=Stub(modified=110), work=None),
