@@ -34,9 +34,10 @@ $(VENV)/.installed: $(LOCK) pyproject.toml src/redkeep/__init__.py translations/
 demo: install
 	@$(BIN)/redkeep demo $$([ -t 0 ] && [ -t 1 ] || echo --once)
 
-# The quick tests, for while you write.
+# The quick tests, for while you write. UNIT_OPTIONS can leave tests out, so with them the guards are not judged.
 unit: install
-	@$(BIN)/pytest -q -n 2 --tier=quick tests/unit $(UNIT_OPTIONS)
+	@$(BIN)/pytest -q -n 2 --tier=quick tests/unit $(or $(UNIT_OPTIONS),--guards)
+	@$(if $(UNIT_OPTIONS),,$(BIN)/python -m tests.guards)
 
 # The quick tests on the newest installed Python, if it is newer than that of $(VENV). An empty NEWEST_PYTHON skips them.
 NEWEST_PYTHON ?= $(shell $(BIN)/python .ci/newestpython.py)
@@ -78,7 +79,8 @@ prepare: install
 
 test: install
 	@$(MAKE) --no-print-directory -j 2 check prepare
-	$(TIER) --tier=quick -n 4
+	$(TIER) --tier=quick -n 4 --guards
+	$(BIN)/python -m tests.guards
 
 test-hosts: install
 	@[ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null || { \

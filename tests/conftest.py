@@ -19,7 +19,7 @@ from hypothesis import settings
 
 from tests import durations, kernel
 
-pytest_plugins = ["tests.tiers", "tests.evidence"]
+pytest_plugins = ["tests.tiers", "tests.evidence", "tests.guards"]
 
 #: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
 #: caused by the change under test. Other runs use random examples.
