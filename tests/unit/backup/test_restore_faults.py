@@ -7,7 +7,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
 
 from tests.unit.backup.test_restore_next import STAGES
-from tests.unit.backup.test_restore_steps import GOOD, OPTIONS
+from tests.unit.backup.test_restore_steps import GOOD, OPTIONS, UNVERIFIED
 from tests.unit.calls import Calls, InTurn
 from tests.unit.gate.gateworld import table
 from tests.unit.world import World
@@ -70,8 +70,8 @@ async def test_each_snapshot_is_examined(options, primary, answers, taken, expec
 def test_the_findings_of_two_hosts_are_added():
     demand = guards.Demand(True, Counter(a=1), Counter(a=1), Counter(a=1))
     found = guards.Examination(KeyCounts(4, 1), 100, 50, 1, ["key"], demand, True, [3])
-    total = guards.Examination() + guards.Examination.from_json(found.as_json())
-    assert total == found
+    sent = guards.Examination.from_json(found.as_json())
+    assert guards.Examination() + sent == sent + guards.Examination() == found
 
 
 @table(("maxmemory", "owners", "answers", "expected"), [
@@ -247,3 +247,18 @@ async def test_a_restore_without_a_usable_stage_is_not_ended_silently(
     monkeypatch.setattr(finish, "RecordsOverSsh", Mock())
     target, approve = Stub(nodes=[Stub(name="p", info={})]), calls.coroutine("approve", True)
     await calls.check(finish.finish(Mock(deployment=deployment), target, GOOD, approve, ignore), expected)
+
+
+@table(("counts", "uncounted", "options", "chosen", "expected"), [
+    ("an unverified backup with keys", (4, 0), False, {}, UNVERIFIED, ""),
+    ("some keys of an empty one", (0, 0), False, SOME, UNVERIFIED, ""),
+    ("not all hosts have counted", (4, 4), True, {}, GOOD, "note a host has no memory; note warning; approve"),
+    ("most of the chosen keys have expired", (5, 3), False, SOME, GOOD, "note warning"),
+])  # fmt: skip
+async def test_only_a_restore_of_all_keys_is_refused_for_its_counts(
+    counts, uncounted, options, chosen, expected, monkeypatch
+):
+    calls = Calls(monkeypatch)
+    found = guards.Examination(KeyCounts(*counts), demand=AsyncMock(), uncounted=uncounted)
+    each = guards.Guards(Stub(nodes=[Stub(info={})]), chosen, replace(OPTIONS, **options), found)
+    await calls.check(each.check(0, calls.coroutine("approve", True), calls.emit), expected)

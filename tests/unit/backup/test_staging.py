@@ -158,3 +158,11 @@ async def test_a_late_file_waits_for_the_memory_of_the_deleted_keys(late, availa
     calls.skip(loading, available_memory=available, load_needs=100)
     await calls.check(job.stage_late(), expected)
     assert (await job._has_freed(100) is True) == (available == 100)
+
+
+@table(
+    ("keyspace", "is_empty"), [("it has deleted its keys", b"", True), ("it has not", b"db0:keys=1", False)]
+)
+async def test_a_replica_is_empty_before_its_primary_restarts(keyspace, is_empty):
+    connect = AsyncMock(return_value=nullcontext(Stub(all=AsyncMock(return_value=[keyspace, b""]))))
+    assert (await loading._is_empty(connect) is True) == is_empty

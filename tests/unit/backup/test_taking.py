@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 from tests.unit.backup.test_choices import OLD, START, catalog, chain, snapshot
 from tests.unit.backup.test_verified import GOOD
 from tests.unit.calls import Calls, InTurn
+from tests.unit.failover.test_candidates import seen
 from tests.unit.gate.gateworld import table
 from tests.unit.world import World, facts
 
@@ -328,3 +329,11 @@ async def test_no_restore_leaves_out_a_server_that_cannot_be_watched(announce, e
     deployment.fleet.hosts = {"a": Stub(run=calls.coroutine("run"), write=calls.coroutine("write"))}
     state.desired.all_servers = [Stub(name="b:1", network=Stub(announce=announce), announced=None)]
     await calls.check(absenthosts.install_guard(deployment, state), expected)
+
+
+@table(("slots", "count"), [("each primary has slots", True, 3), ("one has none", False, 2)])
+async def test_each_shard_with_slots_sends_a_snapshot(slots, count, monkeypatch):
+    world = World(monkeypatch, "cluster primary", [] if slots else [seen(0, 0, slots=())])
+    monkeypatch.setattr(create, "primaries_of", lambda _: [world.node(i) for i in (0, 2, 4)])
+    monkeypatch.setattr(create, "snapshot_sources", AsyncMock(side_effect=lambda primaries, *_: primaries))
+    assert len(await create._sources(None, world, set())) == count

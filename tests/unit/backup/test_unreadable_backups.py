@@ -146,3 +146,54 @@ async def test_only_the_first_restore_of_a_replacement_names_its_source(me, awai
 ])  # fmt: skip
 def test_only_a_verified_backup_is_in_time(stored, every, is_overdue):
     assert bool(overdue(complete_backups(stored), Stub(backup=Stub(every=every)))) == is_overdue
+
+
+def test_a_receipt_whose_id_is_a_path_is_no_backup():
+    assert not complete_backups([each | {"id": "../1"} for each in OLD])
+
+
+def unverified(name, began, second, **record):
+    owner, (receipt, _proof), chains = owners.owner(name, began, second, **record)
+    return owner, [receipt], chains
+
+
+RESTORED = {"source": "p", "restored": 1050}
+SOURCE = owners.owner("p", 0, 100)
+
+
+@table(("store", "expected"), [
+    ("its own is not verified", [unverified("n", 1000, 1100, **RESTORED), SOURCE], ("n", 1100)),
+    ("its own is empty", [owners.owner("n", 1000, 1100, keys=0, **RESTORED), SOURCE], ("p", 100)),
+    ("its own is in the future", [unverified("n", 1000, 90 * DAY, **RESTORED), SOURCE], ("p", 100)),
+    ("from the second of its restore", [owners.owner("n", 1000, 1050, **RESTORED), SOURCE], ("n", 1050)),
+    ("from the second before it", [owners.owner("n", 1000, 1049, **RESTORED), SOURCE], ("p", 100)),
+    ("the source went on after it", [owners.owner("n", 1000, **RESTORED), owners.owner("p", 0, 1049, 1050)], ("p", 1049)),
+    ("a successor began at its last second",
+     [owners.NEW, SOURCE, owners.owner("q", 100, 200, source="p", restored=150)], ("q", 200)),
+    ("a spare began before it", [owners.NEW, SOURCE, owners.owner("q", 99, 200, source="p", restored=150)], ("p", 100)),
+    ("two name each other", [owners.owner("n", 1000, 1100, **RESTORED), owners.owner("p", 0, 100, source="n")], ("n", 1100)),
+])  # fmt: skip
+def test_a_backup_counts_only_in_the_time_of_its_owner(store, expected):
+    assert owners.chosen(owners.catalog(*store)) == expected
+
+
+@table(("id_", "owner", "at", "expected"), [
+    ("an ID of another owner than the named one", owners.id_at(100), "n", None, "belongs to other hosts"),
+    ("a second before these hosts began", "", "", 999, "another key"),
+    ("their first second", "", "", 1000, "begin only later"),
+])  # fmt: skip
+def test_no_backup_of_other_hosts_is_taken_by_mistake(id_, owner, at, expected):
+    store = owners.catalog(owners.UNRESTORED, *[SOURCE] * bool(id_), undecryptable=[SEALED])
+    with pytest.raises(RedkeepError) as raised:
+        owners.chosen(store, id_, at, owner)
+    assert expected in f"{raised.value.what} {raised.value.next}"
+
+
+@table(("seen", "id_", "warns"), [
+    ("a spare has newer data", 300, "", True), ("it has not", 100, "", False),
+    ("an ID was given", 300, owners.id_at(100), False),
+])  # fmt: skip
+def test_newer_backups_of_other_hosts_are_named(seen, id_, warns):
+    notes = []
+    choose(owners.catalog(NEW, SOURCE, owners.owner("s", 50, seen)), id_, None, "", notes.append)
+    assert any("newer backups of" in note.text for note in notes) == warns

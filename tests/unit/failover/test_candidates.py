@@ -4,9 +4,10 @@ from dataclasses import replace
 from types import SimpleNamespace as Stub
 
 from tests.unit.calls import Calls, InTurn
+from tests.unit.failover.test_promoting_steps import silent
 from tests.unit.failover.test_switchover_faults import entry
 from tests.unit.gate.gateworld import table
-from tests.unit.world import World, barred, entries, facts, spec, view
+from tests.unit.world import World, barred, entries, facts, observed, spec, view
 
 from redkeep.errors import RefusedError
 from redkeep.model.slots import SlotRange
@@ -56,6 +57,12 @@ SUSPECTED = {"flags": frozenset({"master", "fail?"})}
     ("that is no Cluster", "standalone primary linked down", [NO_FAILOVER], {}, ""),
     ("it reaches a majority", "cluster primary linked", [seen(1, 2, **SUSPECTED)], {}, ""),
     ("it does not", "cluster primary linked", [seen(1, 2, **SUSPECTED), seen(1, 4, link_up=False)], {}, "only 1 of 3"),
+    ("the largest lag", f"standalone primary,offset={10 + switchover.MAX_LAG_BYTES} linked down", [], {}, ""),
+    ("one byte more", f"standalone primary,offset={11 + switchover.MAX_LAG_BYTES} linked down", [], {}, "behind"),
+    ("the longest silence", "standalone primary linked down", [silent(switchover.MAX_SILENCE_SECONDS)], {}, ""),
+    ("one second more", "standalone primary linked down", [silent(switchover.MAX_SILENCE_SECONDS + 1)], {}, "nothing"),
+    ("just a majority of Sentinels", "sentinel primary linked off", [], {}, ""),
+    ("its own primary always votes", "cluster primary linked", [seen(1, 0, **SUSPECTED), seen(1, 2, **SUSPECTED)], {}, ""),
     ("it lacks a module", "standalone primary linked down", [view(0, modules=(Stub(name="json"),))], {}, "lacks the module"),
     ("no replica", "standalone primary down down", [], {}, "no replica that answers"),
     ("none on another host", "standalone primary down down", [], {"elsewhere": True}, "on another host"),
@@ -74,6 +81,9 @@ def test_a_silent_replica_is_no_candidate(monkeypatch):
 @table(("text", "changes", "primary", "is_writable", "confirmed"), [
     ("two primaries, one is followed", "standalone primary primary linked", [], 0, True, [0]),
     ("none is followed", "standalone primary primary down", [], None, True, []),
+    ("the Sentinels name it", f"sentinel {THREE}", [], 0, True, [0]),
+    ("one has a newer epoch", f"sentinel {THREE}", [entries("s0", config_epoch=9, names=1)], 0, True, []),
+    ("they take it for down", f"sentinel {THREE}", [entries(flags=frozenset({"master", "o_down"}))], 0, True, []),
     ("no primary", "standalone down replica replica", [], None, False, []),
     ("a Cluster", "cluster primary", [], 0, True, [0, 2, 4]),
     ("one reports it as down", "cluster primary", [state_is_failed(0)], 0, False, []),
@@ -179,6 +189,9 @@ ALONE, FORGOT = "sentinel off primary off", {"sentinels": (), "sentinel_details"
     ("the proxies wait for a quorum", ALONE, [], 1),
     ("no endpoint", ALONE, [spec(endpoint=None)], None),
     ("a quorum answers", "sentinel off primary linked", [], None),
+    ("a quorum, but no majority", ALONE, [spec(quorum=1)], None),
+    ("a majority, but no quorum", "sentinel off primary linked", [spec(quorum=3)], None),
+    ("it has never voted", ALONE, [entries(config_epoch=0, **FORGOT)], 1),
     ("it names a replica", "sentinel off replica off", [], None),
     ("it was told before", ALONE, [entries(config_epoch=quorum.ORDERED_EPOCHS, **FORGOT)], None),
     ("it has voted before", ALONE, [entries(config_epoch=1, **FORGOT)], 1),
@@ -420,3 +433,67 @@ def test_the_records_change_when_a_change_is_complete(gone, gains, words, monkey
     Calls(monkeypatch).skip(removal, changed_files=["identity"], gains_sentinels=gains)
     *_, last = removal.removal_steps(without(world, *gone), world.observed)
     assert (last.action, words in last.why) == ("tidy", True)
+
+
+def test_half_of_the_servers_or_sentinels_confirm_no_primary(monkeypatch):
+    world = World(monkeypatch, "standalone primary down down")
+    assert not confirmed_primaries(without(world, 2), world.observed)
+    world = World(monkeypatch, "sentinel primary off off")
+    assert not confirmed_primaries(without(world, 2, "s2"), world.observed)
+
+
+def saved(i, primary):
+    return facts(i, used_folders=frozenset(["6379"]), saved_primaries={"6379": primary})
+
+
+EMPTY_MEMBER = [seen(0, 0, slots=()), lambda w: w.set_view(0, cluster=with_new_id(w.now[w.names[0]].cluster))]
+
+
+def with_new_id(cluster):
+    nodes = tuple(replace(node, id="new") if node.id == cluster.my_id else node for node in cluster.nodes)
+    return replace(cluster, my_id="new", nodes=nodes)
+
+
+@table(("text", "changes", "expected"), [
+    ("its files are gone", "standalone blank replica replica", [], ["replace-primary 1"]),
+    ("during a takeover", "standalone blank replica replica", [observed(adopted={"h1:6379": None})], []),
+    ("after new addresses", "standalone blank replica replica",
+     [lambda world: Calls(world.monkeypatch).skip(successor, readdressed_hosts=["h2"])], []),
+    ("a stopped copy starts first", "standalone blank replica down", [saved(2, "h1")],
+     ["start-survivor 2", "replace-primary 1"]),
+    ("its file makes it a primary", "standalone blank replica down", [saved(2, "")], ["replace-primary 1"]),
+    ("it has never had data", "standalone blank replica down", [facts(2, used_folders=frozenset())], ["replace-primary 1"]),
+    ("it runs again, empty", "cluster primary,keys=0 replica", EMPTY_MEMBER, ["replace-primary 1"]),
+    ("it runs with keys", "cluster primary replica", EMPTY_MEMBER, []),
+    ("the replica is stopped", "cluster blank down", [], ["start-survivor 1"]),
+    ("a stopped server of another shard", "cluster blank replica primary down", [], ["replace-primary 1"]),
+])  # fmt: skip
+def test_every_copy_is_asked_before_a_successor_is_chosen(text, changes, expected, monkeypatch):
+    steps = successor.successor_steps(*(world := World(monkeypatch, text, changes)).pair)
+    assert [f"{step.action} {world.label(step.node)}" for step in steps] == expected
+
+
+@table(("text", "replaces"), [
+    ("the Sentinels can elect", "sentinel lost replica replica", False),
+    ("they cannot", "sentinel lost replica lost", True),
+    ("a Cluster", "cluster lost replica", True),
+    ("its host is only off", "cluster off replica", False),
+])  # fmt: skip
+def test_apply_replaces_a_lost_primary_only_if_the_engine_cannot(text, replaces, monkeypatch):
+    world = World(monkeypatch, text)
+    steps = successor.successor_steps(without(world, 0), world.observed)
+    assert [world.label(step.node) for step in steps if step.stage == "successor"] == [1] * replaces
+
+
+@table(("text", "changes", "expected"), [
+    ("a shard has no copy", "cluster blank blank", [], ["refill 0", "claim-slots 0"]),
+    ("it was filled already", "cluster blank blank", [facts(0, refills={"6379": "0-5460"})], ["claim-slots 0"]),
+    ("no Cluster", "sentinel blank blank blank", [], ["refill 0"]),
+    ("an empty replica waits", "sentinel blank restarted,keys=0 blank", [], ["clear-node 1", "refill 0"]),
+    ("an empty primary is no blank", "sentinel blank primary,keys=0 blank", [], []),
+    ("during a takeover", "sentinel blank blank blank", [observed(adopted={"h1:6379": None})], []),
+    ("a host is left out", "sentinel blank blank blank", [observed(left_out=frozenset(["h9"]))], []),
+])  # fmt: skip
+def test_a_shard_is_refilled_only_without_any_copy(text, changes, expected, monkeypatch):
+    steps = refill.refill_steps(*(world := World(monkeypatch, text, changes)).pair)
+    assert [f"{step.action} {world.label(step.node)}" for step in steps] == expected

@@ -223,6 +223,13 @@ SWAPPED, INCOMPLETE = "linked,follows=1 primary linked,follows=1", "EngineError 
     ("one does not", "sentinels", f"sentinel {SWAPPED}", [entries("s0", "s1", names=1)], INCOMPLETE),
     ("the new primary answers", "new_primary", f"standalone {SWAPPED}", [], ""),
     ("it has just fallen silent", "new_primary", f"standalone {SWAPPED}", [gone(1)], INCOMPLETE),
+    ("it is a replica again", "new_primary", "standalone replica,follows=1 replica replica", [], "SwitchoverUndone"),
+    ("another has replaced it", "new_primary", "standalone primary down linked", [], "SwitchoverUndone"),
+    ("all follow", "replicas", f"sentinel {SWAPPED}", [entries(names=1)], ""),
+    ("a Sentinel is in a failover", "replicas", f"sentinel {SWAPPED}",
+     [entries("s0", flags=frozenset({"failover_in_progress"}))], INCOMPLETE),
+    ("a replica that was down before", "replicas", "standalone linked,follows=1 primary down", [], ""),
+    ("the old primary is still one", "replicas", "standalone primary primary linked,follows=1", [], INCOMPLETE),
     ("no replica can follow it", "replicas", f"standalone {SWAPPED}", [gone(1)], INCOMPLETE),
     ("the old primary follows another", "replicas", "cluster linked,follows=1 primary",
      [entry(1, 1, slots=("0-9",), flags=frozenset({"myself", "master"}))], INCOMPLETE),
@@ -339,3 +346,14 @@ async def test_a_repointed_replica_saves_its_role_if_it_can(displaced, monkeypat
     Calls(monkeypatch).skip(switchover, is_displaced=displaced, closing_commands=[])
     await world.check(switchover._repoint(world.context, world.node(2), world.node(1)), "2 REPLICAOF @1")
     assert bool(world.unsaved) == displaced
+
+
+@table(("text", "changes", "agree"), [
+    ("all name a primary", "replica,follows=1 primary replica", [entries(names=1)], True),
+    ("one names another", "primary primary replica", [entries("s1", names=1)], False),
+    ("they name a replica", "primary linked linked", [entries(names=1)], False),
+    ("they name a stranger", "primary linked linked", [entries(address=("192.0.2.1", 1))], False),
+    ("none answers", "primary linked linked", [gone(f"s{i}") for i in range(3)], False),
+])  # fmt: skip
+async def test_the_sentinels_agree_only_on_a_primary(text, changes, agree, monkeypatch):
+    assert await successor._sentinels_agree(World(monkeypatch, f"sentinel {text}", changes).context) == agree

@@ -37,6 +37,7 @@ STRING, LARGE, STREAM = key_info(b"k"), key_info(b"k", large=True), key_info(b"k
     ("full when it is replaced", STRING, "own", {"REPLACE": "OOM"}, {}, "own", None, "WireError"),
     ("rejected when it is replaced", STRING, "own", {"REPLACE": BAD_PAYLOAD}, {}, "new", "replaced", ""),
     ("its slot has moved", STRING, None, {b"RESTORE": "MOVED 1 b:1"}, {}, None, None, "ReplyError"),
+    ("a command is redirected", STRING, None, NO_RESTORE | {"SET": "MOVED 1 b:1"}, {}, "new", "written", ""),
     ("a command is refused", STRING, None, NO_RESTORE | {"SET": "OOM"}, {}, None, None, "WireError"),
     ("its fields expire", STRING, None, NO_RESTORE | {"SET": "OOM"}, {"read_values": [Stub(fields_expire=True)]}, "new",
      "written", ""),

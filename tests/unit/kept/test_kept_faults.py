@@ -58,6 +58,11 @@ async def test_the_keys_of_a_drill_come_back_only_on_request(match, missing, mon
     assert (found.missing, found.changed) == (missing, [CHANGED])
 
 
+async def for_each_key(side, look):
+    for key in side.keys:
+        await look(None, [key])
+
+
 def side_with(*keys):
     return AsyncMock(
         databases={0: len(keys)},
@@ -69,7 +74,7 @@ def side_with(*keys):
 
 @table(("live", "count", "answers", "left", "expected"), [
     ("only the drill has written", [b"redkeep:1"], 1, {}, [], "dismiss"),
-    ("an application has written", [b"redkeep:1", b"order"], 2, {}, [COPY.id], ""),
+    ("an application has written", [b"order", b"redkeep:1"], 2, {}, [COPY.id], ""),
     ("the most keys that are compared", [b"redkeep:1"], afterdrill._MAX_KEYS, {}, [], "dismiss"),
     ("too many", [b"redkeep:1"], afterdrill._MAX_KEYS + 1, {}, [COPY.id], ""),
     ("it cannot be dismissed", [b"redkeep:1"], 1, {"dismiss": HostError("off")}, [COPY.id], "dismiss"),
@@ -81,7 +86,7 @@ async def test_a_drill_ends_only_its_own_notices(live, count, answers, left, exp
     calls.skip(
         afterdrill, observed_deployment=nullcontext((None, state)), primaries_of_deployment=nullcontext(side)
     )
-    monkeypatch.setattr(afterdrill, "for_each_batch", lambda side, look: look(None, side.keys))
+    monkeypatch.setattr(afterdrill, "for_each_batch", for_each_key)
     assert (
         await calls.check(
             afterdrill.dismiss_if_equal(None, FILE, [COPY.id], AsyncMock(return_value=False)), expected
@@ -157,3 +162,28 @@ async def test_no_undo_without_both_files(monkeypatch, tmp_path):
     calls.skip(undo, observed_deployment=nullcontext((Fake(local_state=Fake(folder=tmp_path)), None)))
     (tmp_path / "written-1.rdb").touch()
     await calls.check(undo.undo(None, FILE, "1", None, approve=None, emit=ignore), "UsageError")
+
+
+@table(("size", "problems", "is_equal"), [
+    ("the largest copy", afterdrill._MAX_BYTES, [], True),
+    ("a larger one", afterdrill._MAX_BYTES + 1, [], False),
+    ("a part was not readable", 1, ["damaged"], False),
+])  # fmt: skip
+async def test_a_drill_dismisses_only_a_copy_that_was_read_whole(size, problems, is_equal, monkeypatch):
+    loaded = nullcontext(Fake(keys=side_with(), problems=problems))
+    Calls(monkeypatch).skip(
+        afterdrill, "compare", primaries_of_deployment=nullcontext(side_with()), load_copy=loaded
+    )
+    assert await afterdrill._is_equal(None, None, replace(COPY, files={"dump.rdb": size})) == is_equal
+
+
+@table(("ids", "writes", "expected"), [
+    ("it is shown", [], False, "load_copy; load_copy; lost_keys"),
+    ("it is named with another", ["a", "b"], True, "RefusedError"),
+])  # fmt: skip
+async def test_a_copy_from_before_a_restore_is_not_written_back_whole(ids, writes, expected, monkeypatch):
+    calls, copies = Calls(monkeypatch), [replace(COPY, before_restore=True), OTHER]
+    calls.stub(recovery, load_copy=LOADED, lost_keys=Mock(keys=[]))
+    calls.skip(recovery, primaries_of_deployment=nullcontext(), compare=Fake(equal=1))
+    work = recovery._each_copy(None, state_of(), copies, recovery.Request(ids), writes and Mock(), ignore)
+    await calls.check(work, expected)

@@ -146,6 +146,7 @@ async def test_a_cutover_by_copy_ends_complete_or_gives_writes_back(answers, exp
     ("the fence stands", "all", "all", "store"),
     ("it is gone", "none", "all", "store; stop_writes undo=False; save_fence"),
     ("no better one is possible", "commands", "commands", "store"),
+    ("only a weaker one is possible", "all", "commands", "store"),
     ("none is possible", "commands", "none", "store"),
 ])  # fmt: skip
 async def test_a_repeated_cutover_sets_a_missing_fence(blocked, possible, expected, monkeypatch):

@@ -87,6 +87,8 @@ DIFFERS, LACKS = {b"k": "another value"}, {b"k": "missing"}
      "; ".join([f"diff_keys; {COPIED}"] * 2)),
     ("it expires later", [], [b"k"], {"diff_keys": LACKS, "key_infos": [info(1051)]}, 1,
      "; ".join([f"diff_keys; {COPIED}"] * 6)),
+    ("another value that expires", [], [b"k"], {"diff_keys": DIFFERS, "key_infos": [info(1050)]}, 1,
+     "; ".join([f"diff_keys; {COPIED}"] * 6)),
     ("writes go on", [b"k"], [], {"in_vain": True}, None, COPIED),
 ])  # fmt: skip
 async def test_the_last_copy_ends_with_each_changed_key_compared(
