@@ -126,6 +126,7 @@ def fence(blocks, settings=True):
 ])  # fmt: skip
 async def test_a_cutover_by_copy_ends_complete_or_gives_writes_back(answers, expected, monkeypatch):
     calls = Calls(monkeypatch, answers)
+    monkeypatch.setattr(copyswap, "time", Fake(monotonic=lambda: 0, time=lambda: 0.0))
     work = Fake(run=calls.coroutine("run", COPIED))
     calls.stub(
         copyswap, f"{LOST} refuse_steady_writes allow_writes cancel_undo save_fence save_copy stop_writes"

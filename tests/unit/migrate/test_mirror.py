@@ -4,14 +4,21 @@ from contextlib import nullcontext
 from types import SimpleNamespace as Fake
 from unittest.mock import AsyncMock
 
+import pytest
 from tests.unit.calls import Calls, InTurn
 from tests.unit.gate.gateworld import table
+from tests.unit.world import clock
 
 from redkeep.errors import ReplyError
 from redkeep.migrate.copy import mirror
 from redkeep.migrate.copy.mirror import MissedChanges
 
 MISSED = MissedChanges("lost")
+
+
+@pytest.fixture(autouse=True)
+def rounds_take_no_time(monkeypatch):
+    monkeypatch.setattr(mirror, "time", clock(0))
 
 
 def side(keys, expiring=0, **fields):
