@@ -70,3 +70,14 @@ def test_a_move_deletes_the_old_files_only_after_a_whole_copy(obstacle, moves, t
     assert (result.returncode == 0, (node / "data").is_symlink()) == (moves, moves), result.stderr
     assert (node / "data/dump.rdb").read_text() == "keys"
     assert obstacle != "other files" or (target / "dump.rdb").read_text() == "other"
+
+
+@pytest.mark.parametrize(("earlier", "moves"), [("disk", True), ("another", False)])
+def test_only_the_half_copy_of_the_same_move_is_deleted(earlier, moves, tmp_path):
+    node, target = node_with(tmp_path, "dump.rdb"), tmp_path / "disk/shop/6379/data"
+    target.mkdir(parents=True)
+    (target / "dump.rdb").write_text("other")
+    (node / "moving").write_text(f"{tmp_path / earlier}/shop/6379/data\n")
+    result = sh("nodes/movedata", NODE=str(node), TARGET=str(target), UNIT="", SERVER_USER="")
+    assert (result.returncode == 0) == moves, result.stderr
+    assert (target / "dump.rdb").read_text() == ("keys" if moves else "other")

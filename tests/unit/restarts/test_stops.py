@@ -124,6 +124,26 @@ def test_a_primary_refuses_writes_and_waits_for_its_replicas(replies, complete, 
     assert (sent[0], output) == ("own min-replicas-to-write", f"{seconds} {complete}".strip())
 
 
+@table(
+    ("replies", "file", "before", "output"),
+    [
+        ("it confirms more", primary(490), f"{OWN}-INFO", ",offset=", f"30 {ONE}"),
+        (
+            "it only receives more, and then nothing",
+            primary(1) | peers(linked(slave_read_repl_offset=490)),
+            f"{ONE}-INFO",
+            "read_repl_offset:",
+            "48",
+        ),
+    ],
+)
+def test_the_wait_goes_on_while_a_replica_makes_progress(replies, file, before, output, tmp_path):
+    """Each sleep adds one byte to the offset that stands after ``before``."""
+    advance = f'sed -i "s/{before}[0-9]*/{before}$((490 + SECONDS / 3))/" {file}'
+    code = f"sleep() {{ SECONDS=$((SECONDS + 3)); {advance}; }}; drain; echo $SECONDS $COMPLETE"
+    assert sent_by("switchover", code, tmp_path, replies)[1] == output
+
+
 def nodes(replica="slave", other="master"):
     return (
         f"{ID} 10.0.0.1:6379@1 myself,master - 0 0 1 connected 0-99\n"

@@ -1,10 +1,12 @@
 """Which services and containers count for a reboot, and which of them would not start after it."""
 
 import json
+import subprocess
 
 from tests.unit.gate.gateworld import table
 
 from redkeep.hosts.facts.upkeep import parse_upkeep
+from redkeep.hostscripts import script
 
 USUAL = "LoadState=loaded ActiveState=active SubState=running Type=simple Restart=no Result=success"
 PACKAGED, OWN = "FragmentPath=/usr/lib/systemd/system/x", "FragmentPath=/etc/systemd/system/x"
@@ -164,3 +166,20 @@ def test_only_the_note_of_an_earlier_boot_counts():
 def test_a_list_that_cannot_be_read_is_not_empty():
     upkeep = read(ENGINE, containers=["unknown docker"], note=["format 1", "earlier", "container app"])
     assert (upkeep.doubt, upkeep.still_missing) == ("docker does not answer", "the container app")
+
+
+@table(("lock", "file", "is_installing"), [
+    ("apt", "POSIX ADVISORY WRITE", "/var/lib/dpkg/lock-frontend", True),
+    ("dpkg", "POSIX ADVISORY WRITE", "/var/lib/dpkg/lock", True),
+    ("rpm", "POSIX ADVISORY WRITE", "/usr/lib/sysimage/rpm/.rpm.lock", True),
+    ("a query of rpm", "POSIX ADVISORY READ", "/var/lib/rpm/.rpm.lock", False),
+    ("a database", "POSIX ADVISORY WRITE", "/var/lib/mysql/ibdata1", False),
+])  # fmt: skip
+def test_the_lock_of_a_package_manager_is_a_running_installation(lock, file, is_installing, tmp_path):
+    """A folder stands in for /proc, because the servers of other tests would see a real lock."""
+    (tmp_path / "7/fd").mkdir(parents=True)
+    (tmp_path / "7/fd/3").symlink_to(file)
+    (tmp_path / "locks").write_text(f"1: {lock} 7 fe:00:1 0 EOF\n")
+    text = "PROGRAM= OWN_UNITS= TENANTS=\n" + script("facts/upkeep").replace("/proc/", f"{tmp_path}/")
+    output = subprocess.run(["sh", "-c", text], capture_output=True, text=True, timeout=60).stdout
+    assert parse_upkeep(output, "shop").is_installing == is_installing
