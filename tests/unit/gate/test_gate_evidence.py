@@ -327,6 +327,17 @@ def test_the_source_of_newer_writes(tmp_path):
     ])  # fmt: skip
 
 
+def test_the_copy_that_ends_the_wait(tmp_path):
+    further = server(slave_repl_offset=501)
+    usual = {"NODE": "node", "node/file": ""} | peers(server(), further)
+    check(tmp_path, "gate", 'choose_copy "$PEERS" || echo -n "loading "; echo $BEST', usual, [
+        ("the furthest", {}, "two"),
+        ("it has missed a restore", {f"outdated/servers/{TWO}": ""}, "one"),
+        ("a primary is no candidate", peers(server(), server("master", master_repl_offset=501)), "one"),
+        ("one still loads", peers(server(loading=1), further), "loading two"),
+    ])  # fmt: skip
+
+
 def test_when_a_copy_of_another_history_is_complete(tmp_path):
     check(tmp_path, "gate", 'has_all_writes "$INFO" "$OTHER"', {"OTHER": server(master_replid=OTHER_ID)}, [
         ("a link", lost(-1, master_link_status="up"), True),
