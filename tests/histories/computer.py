@@ -94,8 +94,8 @@ import asyncio, os
 from redkeep.install import condaforge
 
 for name in ("valkey", "rclone", "python"):
-    program = next(p for p in condaforge.pinned(os.uname().machine) if p.folder.startswith(name))
-    asyncio.run(condaforge.fetch(program, print))
+    for program in [p for p in condaforge.pinned(os.uname().machine) if p.folder.startswith(name)][:1]:
+        asyncio.run(condaforge.fetch(program, print))
 """
 
 

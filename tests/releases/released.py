@@ -18,6 +18,7 @@ import pytest
 from tests import traces
 from tests.cli import CliResult, Redkeep
 from tests.conftest import ROOT
+from tests.histories.computer import download_programs
 from tests.lab.machines.namespaces import call_in_network
 from tests.live.server_sources import cache_folder
 from tests.releases.libraries import SUFFIX, add_libraries
@@ -81,7 +82,10 @@ class Released(Redkeep):
 
     @classmethod
     def like(cls, today: Redkeep, commit: str, *more_paths: Path) -> Released:
+        """For a lab, call this outside its network: the release's programs are downloaded here."""
         paths = (source_of(commit), *more_paths)
+        if today.network:
+            download_programs(commit)
         return cls(today.folder, today.network, today.environment, today.timeout, paths)
 
     def variables(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
