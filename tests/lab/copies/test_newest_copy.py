@@ -98,6 +98,10 @@ def older_and_newer(outage):
     """The primary's host stays off. Returns the replicas, of which the first has missed 1,000 writes."""
     primary = outage.primary()
     older, newer = (node for node in outage.shard if node != primary)
+    # The shutdown could give the primary's host a second shard. Without that host, a Cluster would have no majority.
+    for node in outage.site.status()["nodes"]:
+        if node["host"] == host_of(newer) and host_of(node["primary"] or "") == host_of(older):
+            outage.site.run("switchover", "--to", node["name"], "--yes").ok()
     outage.lab.shut_down(host_of(older))
     outage.write(1000)
     until(lambda: len(outage.keys(newer)) == 1100)
