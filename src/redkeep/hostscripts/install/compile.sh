@@ -31,7 +31,8 @@ jobs=$(nproc 2>/dev/null || echo 1)
 # Only the server: the top Makefile of Redis 8.10 also builds modules, which need Rust and CMake.
 if [ -f "$source/src/Makefile" ]; then makefiles=$source/src; else makefiles=$source; fi
 lower_priority
-make_() { $as env HOME="$work" TMPDIR="$work" make -C "$makefiles" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
+# enable_cxx: no server uses the C++ part of jemalloc, and GCC 16 cannot compile that of Redis 6.2.
+make_() { $as env HOME="$work" TMPDIR="$work" enable_cxx=no make -C "$makefiles" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
 fail() { tail -n 200 "$log"; exit "$1"; }
 
 # If jemalloc is the reason for a failed build, build again with the C library's allocator.
