@@ -43,7 +43,9 @@ def test_a_server_sees_nothing_of_another_deployment(fresh_lab: LabFactory, tmp_
     other_folder = f"/var/lib/redkeep/{OTHER_NAME}"
     find_readable = f'find {other_folder} -type f -readable ! -path "*/bin/*"'
     assert as_server(f"cat /var/lib/redkeep/{NAME}/6379/conf/managed.conf")
-    assert {Path(file).name for file in as_server(find_readable).split()} == {"ca.crt", "node.crt"}
+    assert {Path(file).name for file in as_server(find_readable).split()} == {"ca.crt", "node.crt", "series"}
+    # The alerts read this record as the servers' user, and only root may write it. dpkg tells every user the same.
+    assert as_server(f"cat {other_folder}/series") == "valkey 8.1"
     assert as_server(f"ls {other_folder}/6380/data") == ""
     assert as_server(f"ls -d /proc/{own_pid} /proc/{other_pid}") == f"/proc/{own_pid}"
 
