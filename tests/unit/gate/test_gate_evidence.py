@@ -1,20 +1,25 @@
 """What the gate concludes from the replies of Sentinels, peers and Cluster nodes, before it decides."""
 
 from tests.unit.gate.gateworld import (
+    BASE,
     ID,
+    MANIFEST,
     ME,
     NOW,
     ONE,
     OTHER_ID,
     OWN,
     SENTINELS,
+    SET,
     SILENT,
     TWO,
     peers,
     sentinel,
     sentinels,
     server,
+    snapshot,
 )
+from tests.unit.gate.test_gate_disk import SAVED
 from tests.unit.gate.test_gate_starts import (
     DEMOTED,
     FOUR,
@@ -364,4 +369,189 @@ def test_a_deputy_with_newer_writes_becomes_the_primary(tmp_path):
         ("it is the primary already", {"INFO": server("master", cluster_enabled=1)}, ""),
         ("it refuses", deputy | {f"{ONE}-CLUSTER-FAILOVER": "-ERR"}, f"{asked}; gate.returns"),
         ("a plain replica", {"INFO": server(cluster_enabled=0)}, "gate.returns"),
+    ])  # fmt: skip
+
+
+POWER_CUT = DISK | {"ABSENT": "yes", "LOST_NOTHING": "false", "gate.boot": "old aof 0", "BOOT": "new"}
+
+
+def test_the_disks_of_absent_replicas_are_awaited_only_after_a_power_cut(tmp_path):
+    check(tmp_path, "gate", 'awaits_other_disks "$ABSENT"', POWER_CUT, [
+        ("14 s", {"DO": "SECONDS=14"}, True),
+        ("15 s", {"DO": "SECONDS=15"}, False),
+        ("all have answered", {"ABSENT": ""}, False),
+        ("a cache", {"PERSISTENCE": "none"}, False),
+        ("a clean stop", {"LOST_NOTHING": "true"}, False),
+        ("a replica has outlived us", {"OUTLIVED": "true"}, False),
+        ("no reboot", {"BOOT": "old"}, False),
+    ])  # fmt: skip
+
+
+def test_an_absent_server_might_have_more_than_the_replica_that_is_ahead(tmp_path):
+    check(tmp_path, "gate", "might_be_outdone", POWER_CUT | {"BOOT": "old"}, [
+        ("it is ahead of an intact file", {}, False),
+        ("of a snapshot", {"PERSISTENCE": "rdb"}, True),
+        ("of no file", {"EMPTY": "true"}, True),
+        ("of a file that was cut", CUT, True),
+        ("of an old image", WHOLE, True),
+        ("after a power cut", {"BOOT": "new"}, True),
+    ])  # fmt: skip
+
+
+def test_which_primary_is_held(tmp_path):
+    usual = {"ANSWERING": 1, "LOAD_ERROR": "", "MARGIN_MS": 0}
+    check(tmp_path, "gate", "write_role() { echo $*; }; hold_if_needed", usual, [
+        ("an election can begin", {}, "127.0.0.1 2"),
+        ("no Sentinel answers", {"ANSWERING": 0}, ""),
+        ("it will fail again", {"LOAD_ERROR": "bad"}, ""),
+    ])  # fmt: skip
+
+
+def test_a_suspected_primary_starts_only_after_the_suspicion(tmp_path):
+    code = """start_voter() { :; }; start_replaced() { echo replaced; }; read_cluster() { eval "$THEN"; }
+        outlast_suspicion; echo $SECONDS"""
+    usual = POWER_CUT | {"SUSPECTED": "true", "REPLACED": "false", "THEN": "", "nodes.conf": "", "LIMIT": 99}
+    check(tmp_path, "gate", code, usual, [
+        ("it lasts", {}, "40"),
+        ("it ends", {"THEN": "SUSPECTED=false"}, "1"),
+        ("a replica is elected", {"THEN": "REPLACED=true"}, "replaced; 1"),
+        ("a quick restart", {"BOOT": "old"}, "0"),
+        ("a long wait", {"BOOT": "old", "NO_ELECTION": "true"}, "40"),
+        ("it will fail again", {"LOAD_ERROR": "bad"}, "0"),
+        ("its voter could finish a slot move", {"nodes.conf": f"x [7->-{ID}]"}, "0"),
+    ])  # fmt: skip
+
+
+def test_how_long_a_cluster_primary_waits_after_a_power_cut(tmp_path):
+    code = """allow_start() { echo starts $SECONDS; exit; }; request_election() { echo election $SECONDS; exit; }
+        is_ahead() { :; }; read_own_node; gate_cluster"""
+    second = USUAL | {FOUR: f"slave {ID} 0 0 5 connected"}
+    usual = POWER_CUT | {
+        "WAS_PRIMARY": "true",
+        "KILLED": "false",
+        "WAIT_PEERS": 1,
+        "ANYWAY": "",
+        "K_ROLE": "",
+    }
+    usual |= {"nodes.conf": nodes(ME, second), "PEERS": f"{ONE} {TWO} {FOUR}", "INFORMED_HOSTS": ""}
+    check(tmp_path, "gate", code, usual, [
+        ("one of two replicas is ahead", views(second, ONE) | peers(server()), "election 3"),
+        ("no replica has started", views(second, TWO), "starts 3"),
+        ("no node has", {}, "starts 12"),
+        ("one without failover is silent", views(NO_FAILOVER, ONE) | peers(SILENT) | {"LIMIT": 7}, "waits"),
+    ])  # fmt: skip
+
+
+def test_a_replica_that_cannot_load_its_files_asks_the_sentinels_for_its_primary(tmp_path):
+    code = (
+        """read_disk() { :; }; wait_for_switchover() { :; }; allow_start() { cat node.conf; exit; }; gate"""
+    )
+    usual = {"node.conf": "replicaof 10.0.0.2 6379\n", "gate.boot": "", "LOAD_ERROR": "bad"}
+    unchanged, stale = (
+        "replicaof 10.0.0.2 6379",
+        {"node.conf": "replicaof 10.0.0.2 6379\nreplica-serve-stale-data no\n"},
+    )
+    check(tmp_path, "gate", code, usual | sentinels(sentinel(TWO)), [
+        ("they name another", {}, "replicaof 10.0.0.3 6379"),
+        ("they name this node", sentinels(US), unchanged),
+        ("none answers", sentinels(), unchanged),
+        ("it can load them", {"LOAD_ERROR": ""}, unchanged),
+        ("it once copied newer writes", stale | {"LOAD_ERROR": ""}, unchanged),
+    ])  # fmt: skip
+
+
+def test_the_steps_of_a_primary_that_copies_newer_writes(tmp_path):
+    code = "become_primary() { say primary; }; set_primary() { say $*; }; take_back"
+    own = f"{OWN}-INFO"
+    usual = {"gate.returns": ONE, own: server(of=ONE), "LIMIT": 0}
+    fenced = {f"after-REPLICAOF/{ONE}-INFO": server(of="127.0.0.1,1", master_repl_offset=9)}
+    linked = {own: server(of=ONE, master_link_status="up", master_repl_offset=1)}
+    check(tmp_path, "gate", code, usual, [
+        ("it was interrupted at the end", {own: PRIMARY}, "primary"),
+        ("the two follow each other", peers(server(master_link_status="up")), "one 127.0.0.1 1; waits"),
+        ("the source follows a third", peers(server(of=FOUR, master_link_status="up")), "waits"),
+        ("the last writes get time", linked | peers(PRIMARY) | fenced | {"LIMIT": 3}, "one REPLICAOF 127.0.0.1 1; waits"),
+        ("they do not arrive", linked | peers(PRIMARY) | fenced | {"LIMIT": 4},
+         "one REPLICAOF 127.0.0.1 1; one REPLICAOF NO ONE; waits"),
+        ("our server has stopped", {own: "Connection refused", "DO": "SECONDS=10"}, ""),
+        ("it is silent", {own: SILENT, "DO": "SECONDS=10"}, "waits"),
+    ])  # fmt: skip
+
+
+def test_a_snapshot_equals_only_the_whole_file_of_a_clean_stop(tmp_path):
+    code = "mkdir -p kept/current/files; ln *.aof kept/current/files; snapshot_equals_aof"
+    usual = WHOLE | {
+        "STOPPED_CLEANLY": "true",
+        "dump.rdb": snapshot(),
+        "appendonly.aof": "x",
+        "gate.saves": "",
+    }
+    check(tmp_path, "gate", code, usual | {"server.log": SAVED}, [
+        ("both", {}, True),
+        ("a write has failed", {"DISK_COMPLETE": "false"}, False),
+        ("a crash", {"STOPPED_CLEANLY": "false"}, False),
+    ])  # fmt: skip
+
+
+def test_only_a_new_file_in_the_manifest_ends_a_start_from_a_snapshot(tmp_path):
+    check(tmp_path, "gate", "resume_is_unfinished", {"gate.resumes": "", MANIFEST: ("", 50)}, [
+        ("a new base", {BASE: ("", 50)}, False),
+        ("the manifest lacks it", {BASE: ("", 49)}, True),
+        ("Redis 6 has a new file", {"appendonly.aof": ("", 50)}, False),
+        ("it has the old one", {"appendonly.aof": ("", 150)}, True),
+    ])  # fmt: skip
+
+
+def test_whether_the_single_file_of_redis_6_was_cut(tmp_path):
+    usual = {"LAST_COMMANDS": "", "STRIPPED": "false", "K_SIZES": "", "BOOT": "b", "gate.boot": ("", 200)}
+    shorter = {"K_SIZES": "appendonly.aof=99", "kept/current/files/file": ""}
+    check(tmp_path, "gate", "aof_is_cut b", usual | {"appendonly.aof": SET}, [
+        ("it ends with a command", {}, False),
+        ("within one", {"appendonly.aof": SET[:-1]}, True),
+        ("with its snapshot", {"appendonly.aof": snapshot()}, False),
+        ("it is shorter", shorter | {"DO": "ln appendonly.aof kept/current/files"}, True),
+        ("it was rewritten", shorter, False),
+    ])  # fmt: skip
+
+
+def test_which_bytes_are_searched_for_gaps(tmp_path):
+    code = 'checker() { echo "$REPORT"; [ -z "$REPORT" ]; }; find_gaps() { echo $*; }; PARTS=($FILES); gaps_of_part 0'
+    check(tmp_path, "gate", code, {"FILES": "a", "a": SET, "REPORT": "ok_up_to=0"}, [
+        ("intact", {"REPORT": ""}, ""),
+        ("the last file", {}, "a 0 1"),
+        ("an earlier file", {"FILES": "a b"}, "a 0 0"),
+        ("a snapshot", {"FILES": "a.rdb", "a.rdb": SET}, ""),
+        ("a file that begins with one", {"a": snapshot()}, ""),
+        ("the commands after it", {"a": snapshot(), "REPORT": "ok_up_to=9"}, "a 9 1"),
+    ])  # fmt: skip
+
+
+def test_a_primary_that_has_never_accepted_a_write_reports_no_loss(tmp_path):
+    check(tmp_path, "gate", "has_never_run", {"K_ROLE": "new", "K_AT": "", "EMPTY": "true", "gate.boot": ""}, [
+        ("its first start has failed", {}, True),
+        ("it had a role", {"K_ROLE": "slave"}, False),
+        ("it has answered", {"K_AT": NOW}, False),
+        ("it has files", {"EMPTY": "false"}, False),
+        ("it has accepted clients", {"server.log": "Ready to accept"}, False),
+    ])  # fmt: skip
+
+
+def test_the_ok_of_a_login_is_no_success_of_the_command(tmp_path):
+    errors = [
+        "ERR",
+        "NOPERM",
+        "NOAUTH",
+        "WRONGPASS",
+        "NOQUORUM",
+        "INPROG",
+        "NOGOODSLAVE",
+        "LOADING",
+        "READONLY",
+        "UNKNOWN",
+    ]
+    check(tmp_path, "gate", 'succeeded "$TEXT"', {}, [
+        ("both succeed", {"TEXT": "+OK\n+OK"}, True),
+        ("no reply", {"TEXT": ""}, False),
+        ("the login fails", {"TEXT": "AUTH failed\nOK"}, False),
+        *((error, {"TEXT": f"+OK\n-{error}"}, False) for error in errors),
     ])  # fmt: skip

@@ -2,7 +2,7 @@
 
 import json
 
-from tests.unit.gate.gateworld import ONE, OTHER_ID, peers, server
+from tests.unit.gate.gateworld import NOW, ONE, OTHER_ID, peers, server
 from tests.unit.hostscripts.rows import check
 
 
@@ -50,4 +50,37 @@ def test_the_guard_bars_each_process_and_ends_with_the_restored_keys(tmp_path):
          "one CONFIG SET cluster-replica-no-failover no; one CONFIG SET replica-priority on; waits"),
         ("it is still away", peers(), "waits"),
         ("its host was removed", peers() | record(), ""),
+    ])  # fmt: skip
+
+
+def test_the_marks_are_on_the_disk_before_their_watch_begins(tmp_path):
+    code = """cp() { :; }; sync() { say sync; }; systemctl() { say $1; [ $1 != "$FAILS" ]; }
+        (begin b=10.0.0.2,6379); grep -r '' servers generation replaced-*"""
+    marks = f"servers/{ONE}:b; generation:12"
+    begun = f"daemon-reload; enable; sync; restart; {marks}"
+    check(tmp_path, "outdated", code, record() | {"UNIT": "u", "FAILS": "", "DO": "mkdir servers"}, [
+        ("a restore runs", record(restore={"id": 1}), f"{begun}; replaced-b:{NOW}"),
+        ("it has ended", {}, begun),
+        ("the unit would not survive a reboot", {"FAILS": "enable"}, f"daemon-reload; enable; {marks}"),
+    ])  # fmt: skip
+
+
+def test_the_watch_removes_itself_only_after_the_last_mark(tmp_path):
+    code = """guard() { if $ENDS; then command rm "servers/$1"; fi; }; rm() { :; }; systemctl() { say $1; }
+        (watch); echo $?"""
+    check(tmp_path, "outdated", code, MARK | {"UNIT": "u"}, [
+        ("it has the restored keys", {"ENDS": "true"}, "disable; daemon-reload; 0"),
+        ("its guard was killed", {"ENDS": "false"}, "1"),
+    ])  # fmt: skip
+
+
+def test_the_backup_store_learns_when_the_restore_has_ended(tmp_path):
+    usual = MARK | {"backup/settings": "", "generation": "12", "bin/backup": 'echo "$2 $3"', "LIMIT": 1}
+    failing = {"bin/backup": 'echo "$3"; false'}
+    check(tmp_path, "outdated", "tell_store", usual, [
+        ("it runs", record(restore={"id": 1}), "12 running; waits"),
+        ("it has ended", {}, "12 ended"),
+        ("the store does not answer", failing, "ended; ended; waits"),
+        ("and no server is outdated", failing | dict.fromkeys(MARK), "ended"),
+        ("no store", {"backup/settings": None}, ""),
     ])  # fmt: skip
