@@ -197,3 +197,68 @@ def test_which_promotion_forbids_a_failover_after_a_crash(tmp_path):
         ("one knows no good replica", {f"{SENTINELS[2]}-SENTINEL-FAILOVER": "-NOGOODSLAVE"},
          f"{ASKED}; s1 SENTINEL FAILOVER main"),
     ])  # fmt: skip
+
+
+def test_a_fenced_primary_takes_its_role_back_only_if_no_other_can_have_it(tmp_path):
+    usual = sentinels(US, US, US) | peers(linked()) | {"FENCED_AT": 1, "DO": "SECONDS=13"}
+    resumes, back = "own CLIENT UNPAUSE; 1", "own REPLICAOF NO ONE"
+    check(tmp_path, "switchover", "(skip_switchover why); echo $?", usual | {"STAYS": "yes"}, [
+        ("in time", {}, f"{back}; own CONFIG REWRITE; {resumes}"),
+        ("it refuses", {f"{OWN}-REPLICAOF": "-ERR"}, f"{back}; {resumes}"),
+        ("a Sentinel can begin a failover", {"DO": "SECONDS=14"}, resumes),
+        ("it was never fenced", {"FENCED_AT": "", "DO": ""}, resumes),
+        ("a Sentinel is silent", sentinels(US, US), resumes),
+        ("one names another", sentinels(US, US, THEM), resumes),
+        ("one runs a failover", sentinels(US, sentinel(flags="failover_in_progress"), US), resumes),
+        ("one sees it as down", sentinels(sentinel(flags="s_down"), US, US), resumes),
+        ("a replica was promoted", peers(linked(), server("master")), resumes),
+    ])  # fmt: skip
+
+
+def test_a_server_that_keeps_running_makes_one_attempt(tmp_path):
+    code = """load_settings() { :; }; drain() { say drain; exit; }; switchover_sentinel() { say attempt; }
+        timeout() { say limit $3; return $STATUS; }; set -- $WORDS\n"""
+    usual = primary() | {"6379/conf/gate.env": "", "WORDS": "--stay 6379", "STATUS": 1}
+    check(tmp_path, "switchover", f"({code}{main_of('switchover')}); echo $?", usual, [
+        ("it fails", {"UNDER_TIMEOUT": "yes"}, "attempt; own CLIENT UNPAUSE; 1"),
+        ("its caller learns that", {}, "limit 350; 1"),
+        ("it succeeds", {"STATUS": 0}, "limit 350; 0"),
+        ("nothing blocks a shutdown", {"WORDS": "6379"}, "limit 350; 0"),
+    ])  # fmt: skip
+
+
+def test_writes_go_on_in_a_cluster_only_after_the_election(tmp_path):
+    code = "close_readers() { say close; }; switchover_cluster ${ONLY-}; echo $SECONDS"
+    usual = primary() | peers(linked(), linked(499)) | {f"{OWN}-CLUSTER": nodes(), "MODE": "cluster"}
+    asked = "one CLUSTER FAILOVER"
+    check(tmp_path, "switchover", code, usual, [
+        ("elected", {f"after-CLUSTER/{OWN}-INFO": server()}, f"{asked}; {PAUSE}; own CLIENT UNPAUSE"),
+        ("our server is silent", {f"after-CLUSTER/{OWN}-INFO": ""}, f"{asked}; {PAUSE}; 4"),
+        ("the last attempt", {"ONLY": TWO}, f"two CLUSTER FAILOVER; {PAUSE}; 8"),
+        ("it keeps running", {"STAYS": "yes"}, f"{asked}; own CLIENT PAUSE 16000 WRITE; 8"),
+        ("blocked readers", {f"{OWN}-INFO": server("master", blocked_clients=1)}, f"{PAUSE}; close; {asked}; 4"),
+        ("no replica has a link", peers(server(), server()), "0"),
+    ])  # fmt: skip
+
+
+def test_the_ends_of_the_wait_for_replicas(tmp_path):
+    code = "refuse_writes() { :; }; end_pause() { :; }; SECONDS=$AT; drain; echo $SECONDS $COMPLETE"
+    check(tmp_path, "switchover", code, primary(499) | {"AT": 0, "LIMIT": 999}, [
+        ("one replica is enough in a Cluster", primary(500, 499) | {"MODE": "cluster"}, "0 one"),
+        ("replaced", {f"{OWN}-INFO": server()}, "0"),
+        ("stopped", {f"{OWN}-INFO": "Connection refused"}, "0"),
+        ("silent", {f"{OWN}-INFO": "", "AT": 298}, "300"),
+        ("too early for a snapshot", {"PERSISTENCE": "rdb", "AT": 4}, "20"),
+        ("the power can be cut soon", {"PERSISTENCE": "rdb", "AT": 5}, "own BGSAVE SCHEDULE; 21"),
+        ("one snapshot is enough", {"PERSISTENCE": "rdb", "AT": 298}, "own BGSAVE SCHEDULE; 300"),
+    ])  # fmt: skip
+
+
+def test_only_the_crash_of_a_primary_with_slots_begins_an_election(tmp_path):
+    code = """fast_query_all() { query_all "$@"; }; send() { REPLY=$(query "$@"); }; wait_for_promotion() { :; }
+        QUERY_SECONDS=60 GATE_USER=gate; crashed_cluster"""
+    check(tmp_path, "crashed", code, peers(linked()) | {"data/nodes.conf": nodes()}, [
+        ("a primary", {}, "one CLUSTER FAILOVER FORCE"),
+        ("it has no slots", {"data/nodes.conf": nodes().replace(" 0-99", "")}, ""),
+        ("the replica of another", {"data/nodes.conf": nodes().replace(f"slave {ID}", f"slave {'3' * 40}")}, ""),
+    ])  # fmt: skip
