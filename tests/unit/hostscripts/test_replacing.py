@@ -230,17 +230,17 @@ systemctl() {
     case $* in
         'show -p MainPID'*) echo "MainPID=$MAIN" ;;
         show*) echo "ExecStart=$PWD/old.conf" ;;
-        stop*) echo "$*" >>done ;;
+        stop* | disable*) echo "$*" >>done ;;
     esac
 }
 set -- 6379 "$PWD/node.conf"
 """
-KEPT = "kept\nstop old.service\n"
+STOPPED = "disable -q old.service\nstop old.service\n"
 
 
 @table(("settings", "files", "done"), [
-    ("an old server", {}, {}, KEPT),
-    ("its snapshots cannot be kept", {"KEEP_DATA": "false"}, {}, "stop old.service\n"),
+    ("an old server", {}, {}, f"kept\n{STOPPED}"),
+    ("its snapshots cannot be kept", {"KEEP_DATA": "false"}, {}, STOPPED),
     ("it was replaced", {}, {"node.conf": ""}, ""),
     ("another program", {"PROGRAM": "nginx"}, {}, ""),
     ("Redkeep's own service", {}, {"proc/7/cgroup": "0::/system.slice/redkeep-a.service"}, ""),
