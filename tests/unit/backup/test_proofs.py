@@ -15,6 +15,7 @@ from redkeep.hostscripts import invocation
 
 ID = id_of(NOON)
 RDB = b"REDIS0010" + bytes(200)
+IMPORT = b"\xf3(" + b"a" * 40
 #: As a server, it reads the snapshot up to the last bytes and logs. Otherwise it is the checker.
 ENGINE = """#!/bin/sh
 folder=${0%/*}
@@ -60,6 +61,9 @@ SNAPSHOTS = {
     "only the end mark is unread": ({"reads": len(RDB) - 40}, 0, proof(9, "load"), ""),
     "stopped early": ({"reads": len(RDB) - 41}, 1, EARLIER, "stopped early"),
     "a load error": ({"log": USED + "1:M # RDB has duplicated key 'a'\n" + LOADED}, 1, EARLIER, "duplicated key"),
+    "an import of slots": ({"log": USED + "1:M # Internal error in RDB\n", "rdb": RDB + IMPORT}, 0, proof(8, "checker"), ""),
+    "no receipt": ({"REFUSED": "cat *.json"}, 1, EARLIER, "error from the backup store"),
+    "an expired count that is no number": ({"log": "keys loaded: 7, keys expired: x.\n"}, 0, proof(8, "checker"), ""),
     "a count that is no number": ({"log": "keys loaded: x, keys expired: 0.\n"}, 0, proof(8, "checker"), ""),
     "the checker objects": ({"report": "--- RDB ERROR DETECTED ---\nbad CRC\nmore\n", "status": 1}, 1, EARLIER, ": bad CRC"),
     "loaded, and no checker": ({"report": "", "status": 1}, 0, proof(9, "load"), ""),
@@ -82,8 +86,9 @@ SNAPSHOTS = {
 def test_the_proof_of_a_snapshot(case, host):
     options, status, expected, text = SNAPSHOTS[case]
     engine(host, **{name: options[name] for name in options.keys() & {"log", "reads", "report", "status"}})
-    host.add_backup(NOON, **{"sha256": hashlib.sha256(RDB).hexdigest()} | options.get("receipt", {}))
-    write(host.store / ID / f"{NAME}.rdb.gz", gzip.compress(RDB))
+    rdb = options.get("rdb", RDB)
+    host.add_backup(NOON, **{"sha256": hashlib.sha256(rdb).hexdigest()} | options.get("receipt", {}))
+    write(host.store / ID / f"{NAME}.rdb.gz", gzip.compress(rdb))
     stored = write(host.store / ID / f"{NAME}.proof.json", EARLIER)
     variables = {name: value for name, value in options.items() if name.isupper()}
     lines = "loadmodule /bf.so" * ("modules" in options.get("receipt", {}))
@@ -120,6 +125,7 @@ NODE = 'has_room() { :; }; query_node() { echo "$INFO"; }\n'
 DIGESTS = (
     'digest_of() { DIGEST=$(cat "$1/digest" 2>/dev/null || echo same); [ "$DIGEST" != none ] || exit 1; }\n'
 )
+IMPORTS = r"printf '\xf3(%040d' 0 >>$E/next/appendonlydir/*.rdb"
 CHAINS = {
     "equal keys": ("", 0, NOON + 49, True),
     "with seconds that it cannot prove": (f"echo {NOON + 9} >$E/until", 0, NOON + 9, True),
@@ -133,6 +139,9 @@ CHAINS = {
     "tried an hour ago": (f"touch -d @{NOON - 3540} $E/tried", 0, NOON + 49, True),
     "a full disk": ("has_room() { false; }", 1, None, False),
     "no memory": ("LOAD_SPARE_MIB=1000000000", 0, None, True),
+    "the next base imports slots": (f"{IMPORTS}; echo bf=1 >backup/chain-6379/modules", 0, None, True),
+    "the checker objects to the base": (f"{IMPORTS}; run_checker() {{ [ $1 = aof ]; }}", 1, None, False),
+    "the checker objects to the commands": (f"{IMPORTS}; run_checker() {{ [ $1 = rdb ]; }}", 1, None, False),
     "no memory, and the checker objects": ("LOAD_SPARE_MIB=1000000000; echo 1 >../status", 1, None, False),
     "no memory, and modules": ("LOAD_SPARE_MIB=1000000000; echo bf=1 >backup/chain-6379/modules", 1, None, False),
 }  # fmt: skip
@@ -171,6 +180,15 @@ def test_a_digest_needs_an_answer_and_the_modules(reply, modules, status, host):
         "file appendonly.aof.1.base.rdb seq 1 type b",
         "file appendonly.aof.1.incr.aof seq 1 type i",
     ]
+
+
+@pytest.mark.parametrize(("is_short", "expected"), [("false", (0, f"+{2:040}")), ("true", (1, "memory"))])
+def test_a_digest_counts_only_after_the_whole_load(is_short, expected, host):
+    ended, _ = ended_chain(host)
+    code = f"""kill() {{ :; }}; sleep() {{ ((++looks)); }}; is_short_of_memory() {{ {is_short}; }}
+        query() {{ if [ $2 = DEBUG ]; then printf '+%040d' $looks; elif [ $looks = 2 ]; then echo +PONG; fi; }}
+        lack_of_memory() {{ echo memory; }}; looks=0; digest_of "$1" "" ""; echo $DIGEST"""
+    assert host.run(code, str(ended / "chain"), SERVER="true") == expected
 
 
 def test_the_checker_gets_the_commands_of_a_chain_through_a_manifest(host):
@@ -220,6 +238,10 @@ def test_root_gives_the_servers_user_no_file_of_a_chain(host):
     [
         (None, "", {"dump.rdb": RDB}),
         (None, "SUM=0", None),
+        (None, 'write_as_service() { cat >"$1"; false; }', None),
+        (len(COMMANDS), 'write_as_service() { cat >"$1"; [[ $1 != *.aof ]]; }', None),
+        (len(COMMANDS), 'write_as_service() { cat >"$1"; [[ $1 != *.manifest ]]; }', None),
+        (None, "tail() { echo no mark; }", {"dump.rdb": RDB + b"a" * 40}),
         (None, "REFUSED='cat *'", None),
         (len(COMMANDS), "", {"appendonly.aof.1.base.rdb": RDB, "appendonly.aof.1.incr.aof": COMMANDS}),
         (len(COMMANDS) + 1, "", None),

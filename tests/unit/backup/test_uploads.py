@@ -76,6 +76,12 @@ FIRST, SECOND, BOTH = f"0-14-{NOW - 3}", f"14-28-{NOW + 57}", f"0-28-{NOW + 57}"
 UPLOADS = {
     "continues": ("", {}, [FIRST, SECOND], False),
     "a leftover": ("echo x >$S/14-20-5.aof.gz", {}, [FIRST, SECOND], False),
+    "a leftover with the new piece's name": (f"echo x >$S/{SECOND}.aof.gz", {}, [FIRST, SECOND], False),
+    "the store cannot be listed": ("REFUSED='lsf *'", {}, [FIRST], False),
+    "it is about to write a new base": ("touch 6379/data/gate.resumes", {}, [FIRST], False),
+    "another base": ("cp $C/*.rdb new; mv new $C/*.rdb", {}, [FIRST], True),
+    "a new base is not stored": ("rm $C/id; REFUSED='rcat *base*'", {}, [FIRST], False),
+    "its receipt is not stored": ("rm $C/id; REFUSED='copyto *'", {}, [FIRST], False),
     "the store lacks a piece": ("rm $S/0-*", {}, [BOTH], False),
     "the store lacks the base": ("rm $S/base.*", {}, [FIRST], True),
     "another store": ("STORE=other", {}, [FIRST], True),
@@ -110,6 +116,75 @@ def test_what_the_next_upload_stores(case, chain, host):
     assert pieces(chain.with_name(id_of(NOW + 60))) == [BOTH] * begins
     if len(stored) == 2:
         assert gzip.decompress((chain / f"{stored[1]}.aof.gz").read_bytes()).decode() == command("MORE")
+
+
+@pytest.mark.parametrize(
+    ("change", "is_cut_off"),
+    [
+        ("", False),
+        ("duty() { false; }", True),
+        ("shard_slots() { :; }", True),
+        ("duty() { echo wait; }; info_of_primary() { :; }", True),
+    ],
+)
+def test_an_upload_notes_that_the_server_is_cut_off(change, is_cut_off, chain, host):
+    upload(host, NOW + 60, change)
+    assert (host.chain / "cut-off").exists() == is_cut_off
+
+
+@pytest.mark.parametrize(("age", "rewrites"), [(DAY - 1, False), (DAY, True)])
+def test_a_chain_gets_a_new_base_after_a_day(age, rewrites, chain, host):
+    assert upload(host, NOW + age) == (0, "")
+    assert ("BGREWRITEAOF" in (host.base / "asked").read_text()) == rewrites
+
+
+def test_a_chain_claims_no_second_before_its_slots_were_seen(chain, host):
+    upload(host, NOW + 60, f"rm {host.chain}/id; touch -d @{NOW + 9} {host.chain}/slots")
+    assert json.loads((chain.with_name(id_of(NOW + 60)) / "chain.json").read_text())["since"] == NOW + 9
+
+
+def test_a_piece_that_is_not_in_the_list_of_uploads_is_not_sent(chain, host):
+    code = f"cd {host.chain}; rm uploaded; mkdir uploaded; name={NAME} BEHIND=; upload_commands . 9"
+    host.run(code)
+    assert (len(pieces(chain)), (host.chain / "sent").read_text()) == (2, "14\n")
+
+
+def test_the_list_of_a_chain_that_was_left_counts_for_five_minutes(host):
+    cases = {f"T={NOW - 299}": "uploaded", f"T={NOW - 300}": ""}
+    assert (
+        rows("mkdir -p c; touch -d @$T c/{uploaded,id,unproved}; leave_chain c; ls c | xargs", host, cases)
+        == cases
+    )
+
+
+def test_the_store_learns_of_a_flush(chain, host):
+    with (host.data / "appendonlydir" / COMMANDS).open("a") as file:
+        file.write(f"#TS:{NOW}\r\n*1\r\n$8\r\nFLUSHALL\r\n")
+    upload(host, NOW + 60)
+    assert json.loads((chain / "flushes.json").read_text())["flushes"] == f"{NOW} FLUSHALL"
+
+
+def test_only_a_run_without_a_failure_is_recorded(host):
+    write(host.chain / "unproved", "5\n"), write(host.records / "chain-6380/unproved", "7\n")
+    cases = {"S=0": f"{NOW} 5", "S=1": "problem", "S=7 AGAIN=0": f"{NOW} 5", "S=7 AGAIN=1": "problem"}
+    code = 'upload_writes() { if [ "$2" = again ]; then exit $AGAIN; fi; exit $S; }; WRITES=yes; rm -f backup/writes; '
+    code += "echo problem >backup/problem-writes; writes; cat backup/*writes"
+    assert rows(code, host, cases) == cases
+
+
+def test_an_ended_chain_is_kept_only_if_it_is_whole_and_the_disk_has_room(host):
+    write(host.data / "appendonlydir/next.rdb")
+    cases = {"USED=89": "", "USED=90": "!1", "USED=89 FILE=hole": "!1"}
+    code = f"""rm -rf backup/ended-6379; name=n BEHIND= C=$BASE/backup/chain-6379; df() {{ echo $USED%; }}
+        touch $C/{{id,uploaded,{BASE},{COMMANDS},${{FILE-id}}}}; echo 0 >$C/sent; echo s >$C/source
+        end_chain $BASE/6379/data $C $'file next.rdb seq 2 type b\\nfile {COMMANDS.replace("1", "2")} seq 2 type i' s
+        [ -e backup/ended-6379/id ]"""
+    assert rows(code, host, cases) == cases
+
+
+def test_a_chain_with_an_empty_record_is_not_continued(host):
+    cases = {f"F={name}": "!1" for name in ("id", "sent", "source", "name", "uploaded")} | {"F=other": ""}
+    assert rows("rm -f id sent source name uploaded; true >$F; has_whole_records .", host, cases) == cases
 
 
 @pytest.mark.parametrize("is_written", [True, False])
@@ -251,6 +326,7 @@ def test_where_the_history_of_a_chain_has_forked(host):
         "": fields(),
         promoted: fields(NOON),
         f"{promoted}; export TZ=UTC; echo '{line}' >server.log": fields(NOON - 30),
+        f"{promoted}; export TZ=UTC; echo '{line.replace('11:59', '11:50')}' >server.log": fields(),
         kept("rollback", since + 1): fields(lost=f"[5, {since}]"),
         kept("damaged", since + 1): fields(lost=f"[5, {since}]"),
         kept("damaged", since): fields(),
@@ -269,6 +345,8 @@ def test_the_store_learns_that_a_server_was_cut_off(host):
         "note_contact . 200 true": "",
         "note_contact . 90 false; note_contact . 100 true": "",
         "note_contact . 90 false; note_contact . 101 true": "101",
+        "note_contact . 90 false; note_contact . 102 true; REFUSED='copyto *'": "!1",
+        "note_contact . 103 true": "102",
     }
     code = (
         f"name=a-1; store_rejoined .; cat ../store/chains/a-1/{ID}/* 2>/dev/null | values_of rejoined; true"
@@ -400,6 +478,12 @@ def test_an_older_record_of_the_owner_replaces_no_newer_one(stored, announced, h
     assert json.loads(record.read_text())["source"] == announced
 
 
+def test_hosts_are_announced_as_destroyed_only_on_request(host):
+    write(host.records / "owner", {"source": "here"})
+    cases = {"A=": "false}", "A=true": "true}", "A= REFUSED='copyto *'": "!1"}
+    assert rows("announce $A; sed 's/.* //' ../store/*.owner.json", host, cases) == cases
+
+
 def test_a_directory_that_is_gone_is_no_empty_store(host):
     write(host.records / "store-used", "s\n")
     cases = {"STORE=s D=gone": "!1", "STORE=s D=backup": "", "STORE=other D=gone": ""}
@@ -416,6 +500,10 @@ TAKES = {
     "a broken snapshot in a file": ("snapshot() { echo x | tee $TEMP/snapshot.log; false; }; spool_folder() { echo .; }", 1),
     "not compressed": ("pack() { cat; false; }", 1),
     "not uploaded": ("REFUSED='rcat *'", 1),
+    "stored through a file": ("spool_folder() { echo .; }", 0),
+    "not compressed into a file": ("pack() { cat; false; }; spool_folder() { echo .; }", 1),
+    "the receipt is not stored": ("REFUSED='copyto *'", 1),
+    "no memory": ("has_room_to_begin() { false; }", 6),
     "no slots": ("shard_slots() { :; }", 1),
     "slots have moved": ("shard_slots() { ls ../store | wc -l; }", 1),
     "a restart": ('snapshot() { echo 2 >n; }; touch n; query_node() { echo "${INFO/run_id:/run_id:$(<n)}"; }', 1),
@@ -435,6 +523,13 @@ def test_only_a_whole_snapshot_gets_a_receipt(case, host):
     code = f"{NODE}snapshot() {{ echo keys; }}; spool_folder() {{ false; }}\n{change}\ntake {ID} 6379 timer"
     assert host.run(code, INFO=info(**PRIMARY))[0] == status
     assert (f"{ID}/{NAME}.json" in host.stored()) == (status == 0)
+    if "broken" in case or "compressed" in case or status == 4:
+        assert host.stored() == set()
+
+
+def test_a_manual_snapshot_stays_although_another_server_has_the_same(host):
+    code = f"{NODE}snapshot() {{ echo keys; }}; has_same_snapshot() {{ :; }}; take {ID} 6379 now"
+    assert host.run(code, INFO=info(**PRIMARY), PEERS="b,1")[0] == 0
 
 
 def test_whether_another_server_has_the_same_snapshot(host):
