@@ -36,7 +36,7 @@ def aof(*commands, base="base"):
 def salvage(tmp_path, files, action="cut", uses_aof="yes", name="", before=""):
     write(tmp_path, {"server": CHECKER} | {f"data/{file}": text for file, text in files.items()})
     (tmp_path / "server").chmod(0o755)
-    data, text = tmp_path / "data", before + "sync() { :; }; sleep() { :; }\n" + script("salvage")
+    data, text = tmp_path / "data", "sync() { :; }; sleep() { :; }\n" + before + script("salvage")
     original = contents(data)
     done = subprocess.run(
         ["bash", "-c", text, "salvage", action, data, tmp_path / "server", uses_aof, "Bad", name],
@@ -97,6 +97,22 @@ def salvage(tmp_path, files, action="cut", uses_aof="yes", name="", before=""):
             OLDER | {"appendonly.aof": "saved"},
         ),
         ("nothing is usable", aof(GOOD, base="?") | {"dump.rdb": "?"}, {}, "empty", {}),
+        ("a base of Valkey", aof(GOOD, base="VALKEY"), {}, "intact", None),
+        (
+            "with garbage after it",
+            aof(GOOD + "??", GOOD, base="VALKEY"),
+            {"action": "look"},
+            f"cut 45 94 {NOW}",
+            None,
+        ),
+        ("that base is damaged", aof(GOOD, base="VALKEY?"), {"action": "look"}, "empty", None),
+        (
+            "a base without its append-only file",
+            aof(GOOD),
+            {"uses_aof": "no", "action": "look"},
+            "empty",
+            None,
+        ),
         ("an intact snapshot", aof("??") | OLDER, {"uses_aof": "no"}, "intact", None),
         ("a damaged snapshot", {"dump.rdb": "?"}, {"uses_aof": "no"}, "empty", {}),
     ],
@@ -124,4 +140,18 @@ def test_salvage_keeps_all_files_and_cuts_only_the_damage(files, options, verdic
 )
 def test_salvage_changes_nothing_after_a_failure(before, tmp_path):
     done, original, left = salvage(tmp_path, {"dump.rdb": "?"}, uses_aof="no", before=before)
+    assert (done.returncode != 0, left) == (True, original)
+
+
+NO_SYNC = 'sync() { [ "$1" != salvage.new ]; }; '
+
+
+@table(("files", "before"), [
+    ("a cut is not synced", aof(GOOD + "??"), NO_SYNC),
+    ("a snapshot is not synced", aof(GOOD, base="?") | OLDER, NO_SYNC),
+    ("the later file is not replaced", aof(GOOD + "??", SET), f'mv() {{ [ "${{3-}}" != {LATER} ] && command mv "$@"; }}; '),
+])  # fmt: skip
+def test_the_damaged_file_stays_until_all_else_is_on_the_disk(files, before, tmp_path):
+    done, original, left = salvage(tmp_path, files, before=before)
+    left.pop("salvage.new")
     assert (done.returncode != 0, left) == (True, original)

@@ -20,6 +20,8 @@ NO_LINKS = 'cp() { case $1 in -*l*) return 1 ;; esac; command cp "$@"; }; '
         ("a file system without links", NO_LINKS, "copied"),
         ("a full disk", 'cp() { command cp "$@"; echo No space >&2; false; }; ', "No space"),
         ("a failing disk", "sync() { echo I/O error >&2; false; }; ", "I/O error"),
+        ("only the files are not synced", 'sync() { [ "$1" = . ] || ! echo I/O error >&2; }; ', "I/O error"),
+        ("only the rename is not synced", 'sync() { [ "$1" != . ] || ! echo I/O error >&2; }; ', "I/O error"),
         ("no rename", "mv() { echo Read-only >&2; false; }; ", "Read-only"),
     ],
 )

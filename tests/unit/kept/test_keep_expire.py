@@ -122,6 +122,7 @@ def blocks(units):
         ("the reserve of a large disk", [1], f"100000000 {256 * 1024 + 64}", "", []),
         ("below that reserve", [1], f"100000000 {256 * 1024 + 63}", "", [1]),
         ("the free space is unknown", [1], "10000 -", "", []),
+        ("the record is not synced", [1], "10000 1063", "sync() { false; }; ", []),
         ("it cannot be recorded", [1], "10000 1063", "rm kept/1/record; mkdir kept/1/record; ", []),
     ],
 )
