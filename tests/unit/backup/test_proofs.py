@@ -102,6 +102,15 @@ def test_the_proof_of_a_snapshot(case, host):
     assert text in result[1]
 
 
+def test_each_load_error_of_a_server_is_recognized(host):
+    errors = ["Short read", "Wrong RDB checksum", "Internal error in RDB", "Fatal error", "Can't handle RDB"]
+    errors += ["Failed loading library", "BUG REPORT START", "module data"]
+    write(host.temp / "server/engine", "#!/bin/sh\ncat error\n").chmod(0o755)
+    code = """SERVER=./engine KEYS=
+        for error; do echo "1:M # $error" >"$TEMP/server/error"; (load_keys ''; echo "${LOAD_ERROR-}"); done"""
+    assert [line for line in host.run(code, *errors)[1].splitlines() if line in errors] == errors
+
+
 def base(second):
     return b"REDIS0010\xfa\x05ctime\xc2" + second.to_bytes(4, "little") + b"\xff" + bytes(8)
 
@@ -162,6 +171,17 @@ def test_the_proof_of_a_chain(case, host):
     )
     unproved = host.chain / "unproved"
     assert (unproved.exists() and unproved.read_text()) == (verified and f"{NOON + 49}\n")
+
+
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [("StatusCode: 503", "error from the backup store"), ("bad block", "as the server wrote it")],
+)
+def test_a_store_that_fails_does_not_count_as_a_damaged_chain(error, text, host):
+    ended, _ = ended_chain(host)
+    code = f'store() {{ echo "{error}" >"$TEMP/store.log"; }}; store_error() {{ :; }}; require_stored_chain x "$1"'
+    status, output = host.run(code, str(ended / "chain/appendonlydir"))
+    assert (status, text in output) == (1, True)
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,7 @@ def nodes_conf(primary, follows):
         (nodes_conf(OWN, None), nodes_conf(REPLICA, REPLICA), False),  # a failover
         (nodes_conf(REPLICA, REPLICA), nodes_conf(REPLICA, OTHER), True),  # moved as a replica
         (nodes_conf(REPLICA, None), nodes_conf(REPLICA, REPLICA), False),
+        (nodes_conf(None, REPLICA), nodes_conf(None, OTHER), False),  # its primary has been replaced
     ],
 )
 def test_move_to_another_shard_is_no_loss(before, after, is_harmless, tmp_path):

@@ -4,7 +4,7 @@ from tests.bash import info
 from tests.unit.gate.gateworld import ID, INCR, NOW, ONE, OTHER_ID, OWN, table
 from tests.unit.hostscripts.rows import check
 from tests.unit.hostscripts.sandbox import run
-from tests.unit.kept.keepworld import contents
+from tests.unit.kept.keepworld import LINKS, contents
 from tests.unit.kept.test_keep_history import own
 
 STATE = "kept/current/state"
@@ -58,6 +58,7 @@ def test_what_is_remembered_of_a_reply(tmp_path):
         ],
         "OWN_IDS": [
             ("a primary has a new ID", primary() | remembered("master", ID=OTHER_ID), OTHER_ID),
+            ("it has the same ID", primary(), ""),
             ("a replica was promoted", primary(master_replid2=OTHER_ID) | remembered("slave", ID=OTHER_ID), ""),
             ("a primary became a replica", replica() | remembered("master", OWN_IDS=OTHER_ID), ""),
         ],
@@ -109,6 +110,27 @@ def test_a_primary_vouches_only_for_histories_that_it_has_whole(tmp_path):
         ("another user has its port", earlier | {"DO": "own_server_listens() { false; }"}, ""),
         ("it has just started", after(29), itself),
         ("it has run for a while", {}, ""),
+    ])  # fmt: skip
+
+
+def test_where_a_new_primary_has_left_our_history(tmp_path):
+    def mark(offset, second, history=ID):
+        return {"K_MARKS": f"{history},{offset},{second}"}
+
+    usual = {f"{ONE}-INFO": info(master_replid2=ID, second_repl_offset=10)}
+    check(tmp_path, "keep", f'read_fork {ONE}; echo "$FORK_TIME"', usual, [
+        ("it has the writes of that look", mark(9, NOW + 1), str(NOW)),
+        ("the clock was set back", mark(9, NOW + 2), ""),
+        ("it lacks a byte", mark(10, NOW), ""),
+        ("a look at another history", mark(9, NOW, OTHER_ID), ""),
+    ])  # fmt: skip
+
+
+def test_a_copy_of_a_snapshot_replaces_a_link_only_with_the_same_time(tmp_path):
+    check(tmp_path, "keep", "list_files; has_all_links", {f"{LINKS}/dump.rdb": ("x", 50)}, [
+        ("the same", {"dump.rdb": ("x", 50)}, True),
+        ("a newer snapshot", {"dump.rdb": ("x", 49)}, False),
+        ("an older one", {"dump.rdb": ("x", 51)}, False),
     ])  # fmt: skip
 
 

@@ -101,6 +101,15 @@ def test_a_move_syncs_the_copy_before_its_use_and_the_renames_before_the_deletio
     assert move(node, OTHER, before=before)[2] == f"{expected}; {START}"
 
 
+def test_the_log_is_not_read_again_after_a_move(tmp_path):
+    node = node_with(tmp_path, "server.log")
+    log, state = node / "data/server.log", node / "data/kept/current/state"
+    state.parent.mkdir(parents=True)
+    state.write_text(f"LOG {log.stat().st_ino},4\n")
+    assert move(node, OTHER)[0] == 0
+    assert state.read_text() == f"LOG {log.stat().st_ino},4\n"
+
+
 @table(("free", "status"), [("enough", 31, 0), ("too little", 30, 1)])
 def test_the_check_of_a_move_only_looks_for_room(free, status, tmp_path):
     node, before = node_with(tmp_path, "dump.rdb"), f"du() {{ echo 10; }}; df() {{ echo {free}; }}"
