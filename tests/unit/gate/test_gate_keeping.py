@@ -1,6 +1,19 @@
 """What the gate keeps and records before a start, and what it cuts out of an append-only file."""
 
-from tests.unit.gate.gateworld import BASE, INCR, MANIFEST, NOW, SET, aof_disk, run, snapshot, table
+from tests.unit.gate.gateworld import (
+    BASE,
+    CLEAN,
+    INCR,
+    MANIFEST,
+    NOW,
+    RUNNING,
+    SET,
+    aof_disk,
+    rdb_disk,
+    run,
+    snapshot,
+    table,
+)
 from tests.unit.kept.keepworld import LINKS, records
 from tests.unit.kept.test_keep_history import NO_RECORD
 
@@ -99,6 +112,31 @@ def test_files_are_kept_before_a_start(code, files, read, expected, stays, tmp_p
     result = run(tmp_path, code, files, **(_READ | read))
     assert (result.status, notices(result.data), (result.data / INCR).exists()) == (0, expected, stays)
     assert stays or list(result.data.glob(f"kept/**/{INCR}"))
+
+
+ANSWERED = "kept/current/answered"
+
+
+def after_a_failed_start(log=CLEAN, boot="boot"):
+    return rdb_disk(log) | {"gate.boot": (f"{boot} rdb {len(log)}\n", 50), ANSWERED: ("", 101)}
+
+
+@table(
+    ("files", "expected"),
+    [
+        ("nothing has run since a clean stop", after_a_failed_start(), []),
+        ("a crash came before", after_a_failed_start(RUNNING), ["rollback none"]),
+        ("a power cut can have cut the log", after_a_failed_start(boot="old"), ["rollback none"]),
+        ("it has logged", after_a_failed_start() | {"server.log": (CLEAN + RUNNING, 100)}, ["rollback none"]),
+        ("it ran without logging", after_a_failed_start() | {ANSWERED: ("", 49)}, ["rollback none"]),
+        ("no look works", after_a_failed_start() | {ANSWERED: None}, ["rollback none"]),
+        ("an older snapshot", after_a_failed_start() | {"dump.rdb": (snapshot(), 106)}, ["rollback none"]),
+        ("an empty one", after_a_failed_start() | {"dump.rdb": ("", 100)}, ["rollback kept"]),
+    ],
+)
+def test_a_program_that_did_not_start_has_lost_no_write(files, expected, tmp_path):
+    code = "WAS_PRIMARY=true; load_state; read_disk; keep_files primary"
+    assert notices(run(tmp_path, code, files, PERSISTENCE="rdb").data) == expected
 
 
 SALVAGED = {"kept/1/record": ("reason=damaged\nfiles=kept\nfrom=\n", 50)}

@@ -20,6 +20,15 @@ has_never_run() {
     [ ! -e gate.boot ] || { [ -z "$K_AT" ] && $EMPTY && ! grep -qas 'Ready to accept' server.log; }
 }
 
+# has_only_failed: true if the server saved a snapshot when it stopped, and each start since has ended before its first
+# line in the log, as a broken package does. A server can also run without logging, so this decides only about the notice.
+has_only_failed() {
+    local STOPPED_CLEANLY=true
+    if [ "$PERSISTENCE" != rdb ] || $EMPTY || ! shut_down_cleanly 0; then return 1; fi
+    if [ "$(<gate.boot)" != "$BOOT rdb $(stat -c %s server.log)" ]; then return 1; fi
+    [ -e kept/current/answered ] && [ gate.boot -nt kept/current/answered ] && [ "$(saved_at_stop dump.rdb)" = true ]
+}
+
 # keep_files primary|replica: runs just before the server starts in this role. Records a loss that is known by now.
 keep_files() {
     local until had_keys reason
@@ -33,7 +42,7 @@ keep_files() {
         K_ERROR=$LOAD_ERROR
     fi
     if [ "$1" = primary ]; then
-        if [ -e gate.boot ] && ! $LOST_NOTHING && [ "$K_ROLE" != new ]; then
+        if [ -e gate.boot ] && ! $LOST_NOTHING && [ "$K_ROLE" != new ] && ! has_only_failed; then
             K_ID='' K_OWN_IDS=''
             [[ $PERSISTENCE == none && ($had_keys != yes || $STOPPED_CLEANLY == true) ]] || record_rollback "$until" || return
         fi
