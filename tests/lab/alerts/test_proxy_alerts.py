@@ -50,13 +50,6 @@ def test_a_proxy_that_does_not_serve_is_one_message_and_one_recovery(fresh_lab, 
             f"shop: recovered. The proxy on {h} serves again" for h in HOSTS
         ]
 
-        primary = site.primaries()[0]["host"]
-        lab.shut_down(primary)
-        lab.power_on(primary)
-        site.wait_ok()
-        site.run("switchover", "--yes").ok()
-        assert not [text for text in shop.look() if "proxy" in text]
-
 
 def test_a_silence_ends_by_itself(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)

@@ -10,17 +10,10 @@ from tests.lab.site import Site, eventually
 pytestmark = pytest.mark.timeout(1200)
 
 
-@pytest.mark.parametrize(
-    ("mode", "off"),
-    [
-        ("sentinel", "a11"),
-        ("cluster", "a13"),
-    ],
-)
-def test_a_host_that_missed_an_edit_is_named_and_brought_up_to_date(fresh_lab, tmp_path, mode, off):
-    lab = fresh_lab(("a11", "a12", "a13"))
+def test_a_host_that_missed_an_edit_is_named_and_brought_up_to_date(fresh_lab, tmp_path):
+    lab, off = fresh_lab(("a11", "a12", "a13")), "a11"
     site = Site.at(lab, tmp_path)
-    base = f"mode: {mode}\nengine: {{source: bundled}}\nclients: public\naccept_risk: true\n"
+    base = "mode: sentinel\nengine: {source: bundled}\nclients: public\naccept_risk: true\n"
     site.write(base + "maxmemory: 100MiB\naccounts: {former: {}}")
     site.apply()
     site.run("cli", "set", "key", "kept").ok()

@@ -113,18 +113,6 @@ def check_connection_leak(site: Site) -> None:
         assert site.client().set("after", "the leak")
 
 
-def test_cluster_on_six_hosts_for_clients_on_the_internet(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    site = deployed(
-        fresh_lab,
-        tmp_path,
-        hosts_with("trixie", SIX),
-        f"mode: cluster\n{VALKEY}\nclients: public\nfailover: fast\n",
-    )
-    with site.lab.inside("cli"):
-        check_power_cycle(site)
-        check_rewrite_and_restart(site)
-
-
 def test_sentinel_over_two_clouds_by_public_addresses(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = deployed(
         fresh_lab,

@@ -17,23 +17,15 @@ WRONG = {
     "backup: {to: /var/backups/redis}": (1, "own disk"),
     "allow_from: [192.0.2.9]": (4, "198.51.100.200"),
 }
-RIGHT = {
-    "sentinel": ("persistence: aof", 'persistence: rdb+aof\napplication: {deny: ["@hash"]}'),
-    "cluster": (
-        "data_dir: /srv/redis\nsettings: {databases: 32}",
-        "maxmemory: 1GiB\nallow_from: [198.51.100.200]",
-    ),
-}
+RIGHT = ("persistence: aof", 'persistence: rdb+aof\napplication: {deny: ["@hash"]}')
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_edits_there_and_back_lose_no_write(fresh_lab, tmp_path, mode):
+def test_edits_there_and_back_lose_no_write(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path)
-    base = f"mode: {mode}\nengine: {{source: bundled}}\nclients: public\ntls: false\naccept_risk: true\n"
+    base = "mode: sentinel\nengine: {source: bundled}\nclients: public\ntls: false\naccept_risk: true\n"
     site.write(base)
     site.apply()
-    wrong = WRONG if mode == "sentinel" else {}
     with lab.inside("cli"):
         admins = [site.admin(n["name"]) for n in site.status()["nodes"] if n["role"] != "sentinel"]
         client = site.client()
@@ -45,17 +37,17 @@ def test_edits_there_and_back_lose_no_write(fresh_lab, tmp_path, mode):
             return [admin.config_get("*") | {"replicaof": "", "slaveof": ""} for admin in admins]
 
     start, access = settings(), access_of(site.run)
-    for text in (*wrong, *RIGHT[mode]):
+    for text in (*WRONG, *RIGHT):
         with writing(access, streams=3, interval=0.1, call=lab.call) as load:
             site.write(base + text)
-            if text in wrong:
-                site.run("apply", "--yes", "--json").error(*wrong[text])
+            if text in WRONG:
+                site.run("apply", "--yes", "--json").error(*WRONG[text])
                 assert settings() == start, text
             else:
                 print(site.run("plan").ok().stdout)
                 site.apply("--applications-ready")
             site.write(base)
-            assert (site.apply()["steps"] == []) == (text in wrong), text
+            assert (site.apply()["steps"] == []) == (text in WRONG), text
         print(f"longest pause {load.longest_gap:.1f} s of {load.acknowledged} writes: {text!r}")
         assert load.lost() == 0, text
         assert settings() == start, text

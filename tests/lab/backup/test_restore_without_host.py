@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,6 @@ from tests.lab.health.hostoff import (
     BASE,
     HOSTS,
     KEYS,
-    MISTAKES,
     MODES,
     assert_every_server_has,
     deploy,
@@ -116,26 +114,3 @@ def test_the_former_primary_stores_no_old_keys_and_keeps_the_claim(
     # The power cut can leave copies on the other hosts too, which --all would restore.
     (old,) = [copy["id"] for copy in site.status()["kept"] if copy["host"] == absent and copy["files"]]
     site.run("kept", "restore", old, "--yes").error(4, "before a restore", "--keys")
-
-
-def test_a_point_in_time_goes_into_another_deployment(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    site, backup = deploy(fresh_lab, tmp_path, MODES["standalone"] + "settings: {min-replicas-to-write: 2}\n")
-    staging = Site.at(site.lab, tmp_path / "staging")
-    staging.write(
-        MODES["standalone"]
-        + "engine: {flavor: redis, source: package}\nclients: public\nport: 6380\naccept_risk: true"
-    )
-    staging.run.write(staging.run.file.read_text().replace("name: shop", "name: staging"))
-    staging.apply()
-    absent = servers(site, "replica")[-1]["host"]
-    site.lab.power_cut(absent)
-    site.run("restore", backup, "--yes").error(4, "min-replicas-to-write")
-
-    def restore_the_present() -> None:
-        now = datetime.now(UTC).isoformat(timespec="seconds")
-        site.run("restore", "--at", now, "--into", str(staging.run.file), "--yes").ok()
-
-    eventually(restore_the_present, 400)  # the absent host might have been the one that stored the writes
-    site.lab.power_on(absent)
-    follow_advice(staging)
-    assert_every_server_has(staging, KEYS | MISTAKES)

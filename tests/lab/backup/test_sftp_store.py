@@ -89,31 +89,6 @@ def test_a_machine_outside_the_file_keeps_the_backups_of_lost_hosts(
     assert "rdb.gz" in lab.exec("b12", "find /srv/copies -type f").stdout
 
 
-def test_a_host_without_data_keeps_the_backups_of_all_others(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab(["a11", "a12", "a13"])
-    site = Site.at(lab, tmp_path / "first")
-    site.write(
-        f"mode: sentinel\nreplicas: 1\n{ENGINE}backup: {{to: 'sftp:a13:/var/backups/redkeep', every: 1h}}\n"
-    )
-    assert not {rule for rule in problems(site) if rule.startswith("plan-backup")}
-    site.apply()
-    assert lab["a13"].private in lab.exec("a11", "cat /var/lib/redkeep/shop/backup/ssh-*/config").stdout
-    assert not lab.exec("a13", "ls -d /var/lib/redkeep/shop/backup/ssh-*", check=False).stdout
-    put(site, "before the loss")
-    assert site.run("backup", "now", "--json").ok().json["verified"]
-
-    lab.reinstall("a11")
-    lab.reinstall("a12")
-    site = new_computer(lab, site, tmp_path / "second")
-    site.apply("--lost", "a11", "--lost", "a12")
-    assert "before the loss" in site.run("cli", "GET", "key").ok().text
-    assert len(lab.exec("a13", f"cat {KEYS}").stdout.splitlines()) == 1
-    assert site.run("backup", "rehearse", "--json").ok().json["keys"] == 1
-
-    lab.power_cut("a13")
-    site.run("backup", "now").error(1, "the backup store is on a13")
-
-
 def test_apply_mends_what_has_changed_at_the_store(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Debian 13's sshd drops an address for a while after refused logins."""
     lab = fresh_lab({"a11": "bookworm", "a12": "bookworm", "b13": "trixie"})

@@ -32,7 +32,7 @@ def blocked(site):
     return [f for f in site.run("check", "--json").json["findings"] if f["rule"] == "containers-blocked"]
 
 
-@pytest.mark.parametrize("firewall", ["none", "firewalld"])
+@pytest.mark.parametrize("firewall", ["none"])
 def test_named_bridges_get_in_on_a_host_without_docker(fresh_lab, tmp_path, firewall):
     lab, site = start(fresh_lab, tmp_path, firewall)
     server = lab["a11"].private

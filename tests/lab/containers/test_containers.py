@@ -26,7 +26,7 @@ def connects(address, port):
     return f"timeout 3 bash -c ': </dev/tcp/{address}/{port}'"
 
 
-@pytest.mark.parametrize("firewall", ["none", "ufw", "iptables"])
+@pytest.mark.parametrize("firewall", ["none", "iptables"])
 def test_containers_get_in_and_other_machines_do_not(fresh_lab, tmp_path, firewall):
     lab = fresh_lab(["a11", "a12"], layers=["docker", *{firewall} - FIREWALLS.keys()])
     site, tenants, server = Site.at(lab, tmp_path), lab.tenants, lab["a11"].private

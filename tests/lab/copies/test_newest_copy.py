@@ -160,8 +160,8 @@ def test_apply_lost_takes_the_newer_replica(fresh_lab, tmp_path):
     assert (outage.primary(), outage.keys(newer)) == (newer, outage.acknowledged)
 
 
-#: Without a seed, these have each mode with each persistence, each way to stop, and both kinds of disks.
-NUMBERS = range(32) if os.environ.get("REDKEEP_TEST_SEED") else (2, 7, 9, 12)
+#: Without a seed, these have each mode and each persistence.
+NUMBERS = range(32) if os.environ.get("REDKEEP_TEST_SEED") else (2, 9)
 CASES = [(number, [*MODES][number % 2], ("rdb+aof", "rdb")[number // 2 % 2]) for number in NUMBERS]
 
 

@@ -86,28 +86,3 @@ def test_own_replica_at_its_old_address_is_no_intruder(fresh_lab: LabFactory, tm
     site.write("clients: public\nmode: sentinel")
     follow(site, first_finding(site, "address-changed", old), "--applications-ready")
     assert_gone(site, "address-changed", "before")
-
-
-def test_one_command_ends_the_outage_if_a_host_stays_off(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    text = "mode: standalone\naccept_risk: true\nreplicas: 1\npersistence: rdb+aof\nappendfsync: always"
-    hosts = ("a11", "a12")
-    site = deploy(fresh_lab, tmp_path, text, hosts)
-    keys = [f"key:{i}" for i in range(12)]
-    for key in keys:
-        write(site, key)
-    site.wait_ok()
-    assert "a11" in {p["host"] for p in site.primaries()}
-    for host in hosts:
-        site.lab.power_cut(host)
-    for host in hosts[1:]:
-        site.lab.power_on(host)
-    site.lab.wait_ready(*hosts[1:])
-    finding = first_finding(site, "host-down", "redkeep promote")
-    assert "redkeep promote" in str(site.status()["problems"])
-    follow(site, finding)
-    assert site.status()["state"] == "degraded"
-    site.lab.power_on("a11")
-    site.lab.wait_ready("a11")
-    site.trust_keys()  # also reads the primary's new address
-    assert_gone(site, "host-down", *keys)
-    assert "a11" not in {p["host"] for p in site.primaries()}

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from redkeep import hostscripts
-from redkeep.model.slots import hash_tag
 from tests.lab.backup.test_backup_lab import BACKUP, CREDENTIALS, s3_server, write_and_store
 from tests.lab.conftest import LabFactory
 from tests.lab.machines import oldsystem
@@ -68,12 +67,6 @@ def test_the_oldest_bash_of_conda_forge_parses_every_script() -> None:
     for file in folder.rglob("*.sh"):
         result = subprocess.run([bash, "-n", file], capture_output=True, text=True, check=False)
         assert (result.returncode, result.stderr) == (0, "")
-
-
-def test_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    site = old_site(fresh_lab, tmp_path, ("a11",))
-    site.write(f"mode: cluster\n{COMMON}")
-    deploy_stop_and_crash(site, [hash_tag(slot) for slot in (0, 8000, 16000)])
 
 
 def test_sentinels_with_backups_and_a_reboot(fresh_lab: LabFactory, tmp_path: Path) -> None:

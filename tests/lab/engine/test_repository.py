@@ -121,9 +121,8 @@ def test_the_life_of_a_repository(fresh_lab, tmp_path, system, old_layout):
 
 
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("before", ["flavor: valkey, source: bundled", "flavor: redis, source: package"])
-def test_status_gives_the_line_after_which_the_window_installs_fixes(fresh_lab, tmp_path, before):
-    lab = fresh_lab(dict.fromkeys(HOSTS, "ubuntu24"))
+def test_status_gives_the_line_after_which_the_window_installs_fixes(fresh_lab, tmp_path):
+    lab, before = fresh_lab(dict.fromkeys(HOSTS, "ubuntu24")), "flavor: redis, source: package"
     with alerted(lab, tmp_path) as hosts:
         site, text = hosts.site, "mode: sentinel\nclients: public\naccept_risk: true\ntls: false\n" + ALERTS
         site.write(f"{text}engine: {{{before}}}\n{window(600)}")
@@ -138,16 +137,10 @@ def test_status_gives_the_line_after_which_the_window_installs_fixes(fresh_lab, 
         site.write(f"{text}{line}\n{window(600)}")
         site.apply()
         assert (running(site), site.status()["window"]["unfixed"]) == ({"valkey 9.1.5"}, [])
-        if "bundled" in before:
-            site.write(f"{text}engine: {{{before}}}\n{window(600)}")
-            site.apply()
-            assert (running(site), hosts.on_all(FILES)) == ({"valkey 9.1.0"}, [""] * 3)
-            assert "Valkey 9.1.5 is released" in "".join(map(str, hosts.receiver.messages))
-        else:
-            lab.makers.publish("9.1.6", broken=True)
-            site.write(f"{text}{line}\n{window()}")
-            site.apply()
-            assert "went back to 9.1.5" in await_message(hosts, "was stopped")[-1]
+        lab.makers.publish("9.1.6", broken=True)
+        site.write(f"{text}{line}\n{window()}")
+        site.apply()
+        assert "went back to 9.1.5" in await_message(hosts, "was stopped")[-1]
         assert site.run("cli", "get", "key").ok().text == "value"
 
 

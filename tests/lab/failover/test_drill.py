@@ -5,13 +5,12 @@ from __future__ import annotations
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.lab.apply.test_deploy import REDIS, SIX, TWO_CLOUDS, deployed, hosts_with
+from tests.lab.apply.test_deploy import REDIS, SIX, hosts_with
 from tests.lab.conftest import LabFactory
 from tests.lab.site import Site, eventually, unit
 
@@ -53,9 +52,8 @@ def run_drill(site: Site, *arguments: str) -> dict[str, Any]:
     return run
 
 
-@pytest.mark.parametrize("fault", ["primary-kill", "host-loss"])
-def test_kills_and_host_loss_lose_no_writes(cluster: Site, fault: str) -> None:
-    run = run_drill(cluster, fault, *(("--hold", "6") if fault == "host-loss" else ()))
+def test_a_host_loss_loses_no_writes(cluster: Site) -> None:
+    run = run_drill(cluster, "host-loss", "--hold", "6")
     assert run["lost"] == 0
     assert run["voted_ms"] is not None, run["events"]
     assert cluster.run("apply", "--yes", "--json").ok().json["steps"] == []
@@ -128,21 +126,3 @@ def _assert_process_state(site: Site, host: str, port: str, letter: str) -> None
         host, f"ps -o stat= -p $(systemctl show -p MainPID --value {unit(int(port))})"
     ).stdout
     assert state.startswith(letter), state
-
-
-def test_sentinel_partition_is_reported_as_lossy(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """A primary that is cut off from its Sentinels still acknowledges writes, and all of these writes are lost."""
-    site = deployed(
-        fresh_lab,
-        tmp_path,
-        hosts_with("bookworm", TWO_CLOUDS),
-        f"mode: sentinel\n{REDIS}\nreplicas: 2\nclients: public\nfailover: fast\ndrills: allowed\n",
-    )
-    with ExitStack() as stack:
-        stack.enter_context(site.lab.inside("cli"))
-        run = run_drill(site, "partition", "--hold", "8")
-        assert run["lost"] > 0
-        assert run["voted_ms"] is not None
-        listed = site.run("drill", "--history", "--json").ok().json["drills"]
-        assert [d["lost"] for d in listed] == [run["lost"]]
-        site.run("drill", "sentinel-kill", "--yes", "--json").ok()

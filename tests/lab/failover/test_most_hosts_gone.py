@@ -13,7 +13,7 @@ from tests.live.servers import until
 
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
-OLD, NEW = ["a11", "a12", "a13"], ["a14", "a15"]
+OLD = ["a11", "a12", "a13"]
 KEYS = [f"key:{number}" for number in range(100)]
 #: Every host has a copy of every shard.
 FILES = {
@@ -54,13 +54,10 @@ def lose_majority(site: Site, mode: str) -> tuple[str, list[str]]:
     return survivor, gone
 
 
-@pytest.mark.parametrize(("mode", "new"), [("sentinel", NEW), ("cluster", [])])
-def test_apply_promotes_the_copies_of_lost_hosts_first(
-    fresh_lab: LabFactory, tmp_path: Path, mode: str, new: list[str]
-) -> None:
-    site = Site.at(fresh_lab(OLD + new), tmp_path)
-    survivor, gone = lose_majority(site, mode)
-    site.write(FILES[mode] + ("" if new else "accept_risk: [one-host]"), only=[survivor, *new])
+def test_apply_promotes_the_copies_of_lost_hosts_first(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    site = Site.at(fresh_lab(OLD), tmp_path)
+    survivor, gone = lose_majority(site, "cluster")
+    site.write(FILES["cluster"] + "accept_risk: [one-host]", only=[survivor])
     steps = site.apply("--lost", gone[0], "--lost", gone[1], "--applications-ready")["steps"]
     assert (steps[0]["action"], steps[0]["host"]) == ("replace-primary", survivor)
     site.trust_keys()

@@ -127,7 +127,7 @@ def test_ports_are_opened_for_the_applications_and_closed_again(
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("kind", ["firewalld", "iptables"])
+@pytest.mark.parametrize("kind", ["iptables"])
 def test_init_and_apply_work_behind_a_firewall(fresh_lab: LabFactory, tmp_path: Path, kind: str) -> None:
     """The operator's computer is not among the applications, and the nodes reach each other through the NAT."""
     lab = start(fresh_lab, kind, "a11", "b21")

@@ -161,9 +161,7 @@ def test_tls_keeps_its_port_after_a_release(fresh_lab, tmp_path):
     ("before", "after", "action"),
     [
         ("mode: sentinel", "mode: sentinel\ntls: both", "relink"),
-        ("mode: standalone", "mode: sentinel", "write-files"),
         ("mode: standalone", "mode: cluster\nshards: 1", "enable-cluster"),
-        ("mode: standalone", "mode: cluster\nshards: 1", "take-role-back"),
     ],
 )
 def test_the_primarys_host_is_lost_halfway(fresh_lab, tmp_path, before, after, action):

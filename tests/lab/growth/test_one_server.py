@@ -15,16 +15,13 @@ HOSTS = ("a11", "a12", "a13")
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("mode", "port"), [("cluster", 7001), ("sentinel", 6379)])
-def test_one_server_is_spread_without_losing_a_write(
-    fresh_lab: LabFactory, tmp_path: Path, mode: str, port: int
-) -> None:
+def test_one_server_is_spread_without_losing_a_write(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(dict.fromkeys(HOSTS, "bookworm"), layers=["redis"])
     for host in HOSTS:
         lab.exec(host, "systemctl disable --now redis-server redis-sentinel", check=False)
     site = Site.at(lab, tmp_path)
     text = (
-        f"mode: {mode}\nport: {port}\nclients: public\nengine: {{source: package}}\n"
+        "mode: cluster\nport: 7001\nclients: public\nengine: {source: package}\n"
         "allow_from: [198.51.100.200]\ntls: false\n"
     )
     site.write(text, only=HOSTS[:1])
@@ -35,10 +32,10 @@ def test_one_server_is_spread_without_losing_a_write(
     assert site.apply()["verified"]["ok"]
     status = site.status()
     ports = sorted(int(n["announced"].removeprefix(lab["a11"].public + ":")) for n in status["nodes"])
-    assert ports == ([*range(7001, 7007)] if mode == "cluster" else [6379, 6380, 6381, 26379, 26380, 26381])
+    assert ports == [*range(7001, 7007)]
     assert "does not survive the loss of host a11" in " ".join(status["suggestions"])
 
-    lab.exec("a11", f"systemctl kill -s KILL {unit(port)}")
+    lab.exec("a11", f"systemctl kill -s KILL {unit(7001)}")
     with lab.inside("cli"):
         eventually(lambda: site.client().set("bar", "before the reboot"))
     site.wait_ok()

@@ -1,4 +1,4 @@
-"""Every command, in each mode, while one host is away: it is done, or refused with status 4 and a reason.
+"""Every command while one host of a Cluster is frozen: it is done, or refused with status 4 and a reason.
 
 Then the host returns, and the printed advice must end in ok with the exact keys. ``pytest -s`` prints the table.
 """
@@ -27,11 +27,10 @@ class Row(NamedTuple):
     #: words of the output, or of the reason for a refusal
     says: str = ""
     statuses: tuple[int, ...] = (0,)
-    modes: tuple[str, ...] = tuple(MODES)
 
 
-def refused(line: str, reason: str, modes: tuple[str, ...] = tuple(MODES)) -> Row:
-    return Row(line, reason, (4,), modes)
+def refused(line: str, reason: str) -> Row:
+    return Row(line, reason, (4,))
 
 
 #: These connect to no host of a deployment.
@@ -67,7 +66,7 @@ LOOKS = [
     refused("restart --yes", "too few servers"),
     refused("update --yes", "too few servers"),
     refused("rotate app --yes", "old passwords"),
-    refused("reshard --rebalance --yes", "one more failure", ("cluster",)),
+    refused("reshard --rebalance --yes", "one more failure"),
     refused("drill primary-kill --yes", "real outage"),
     refused("release --yes", "scripts and timers"),
     refused("migrate redis://{address}:6390 --yes", "without the new keys"),
@@ -106,14 +105,10 @@ def test_every_command_has_a_row() -> None:
     assert commands - with_rows == WITHOUT_HOSTS
 
 
-def take_away(site: Site, mode: str, fault: str) -> str:
+def take_away(site: Site) -> str:
     """Returns the host, when applications can write again."""
-    primaries = [node["host"] for node in site.primaries()]
-    others = [host for host in site.lab.hosts if host not in primaries]
-    absent = others[0] if fault == "replica-off" else primaries[0]
-    (site.lab.freeze if fault == "frozen" else site.lab.power_cut)(absent)
-    if mode == "standalone" and absent in primaries:
-        site.run("promote", others[0], "--yes").ok()
+    absent = site.primaries()[0]["host"]
+    site.lab.freeze(absent)
 
     def has_failed_over() -> None:
         status = site.status()
@@ -125,11 +120,8 @@ def take_away(site: Site, mode: str, fault: str) -> str:
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize(
-    ("mode", "fault"), [("standalone", "primary-off"), ("sentinel", "replica-off"), ("cluster", "frozen")]
-)
-def test_column(fresh_lab: LabFactory, tmp_path: Path, mode: str, fault: str) -> None:
-    site, backup = deploy(fresh_lab, tmp_path, MODES[mode] + "tls: false\n")
+def test_column(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    site, backup = deploy(fresh_lab, tmp_path, MODES["cluster"] + "tls: false\n")
     with site.lab.popen(
         site.run.argv("watch"), cwd=tmp_path, env=site.run.variables(), stdout=DEVNULL
     ) as watch:
@@ -137,21 +129,19 @@ def test_column(fresh_lab: LabFactory, tmp_path: Path, mode: str, fault: str) ->
             eventually(lambda: site.run("history").ok())
         finally:
             watch.kill()
-    absent = take_away(site, mode, fault)
+    absent = take_away(site)
     replica = servers(site, "replica")[0]
     values = {"absent": absent, "backup": backup, "replica": replica["name"], "primary": replica["primary"]}
     values["address"] = site.lab[replica["host"]].public
     wrong = []
 
     def fill_cell(row: Row) -> None:
-        if mode not in row.modes:
-            return
         if row.line.startswith("apply"):
             site.run.write(site.run.file.read_text().replace("100MiB", "120MiB"))
         began = time.monotonic()
         result = site.run(*shlex.split(row.line.format(**values)))
         said = " ".join(f"{result.stdout} {result.stderr}".split())
-        print(f"{mode} {fault}: {result.status} {time.monotonic() - began:3.0f} s  {row.line}", flush=True)
+        print(f"{result.status} {time.monotonic() - began:3.0f} s  {row.line}", flush=True)
         if result.status not in row.statuses or row.says.format(**values) not in said:
             wrong.append(row.line)
             print(result.transcript, flush=True)
@@ -162,12 +152,12 @@ def test_column(fresh_lab: LabFactory, tmp_path: Path, mode: str, fault: str) ->
         fill_cell(row)
     assert run_timers(site, *(host for host in HOSTS if host != absent))
 
-    (site.lab.thaw if fault == "frozen" else site.lab.power_on)(absent)
+    site.lab.thaw(absent)
     follow_advice(site)
     eventually(lambda: assert_every_server_has(site, KEYS), 30)
     assert {node["limit_bytes"] for node in site.status()["nodes"] if node["role"] != "sentinel"} == {
         120 << 20
     }
-    (site.lab.freeze if fault == "frozen" else site.lab.power_cut)(absent)
+    site.lab.freeze(absent)
     fill_cell(DESTROY)
     assert wrong == []

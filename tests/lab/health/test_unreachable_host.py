@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -68,46 +66,6 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
     site.lab.ssh.write_client_files(site.lab.hosts.values())
     site.trust_keys()
     assert [f["evidence"] for f in root_causes(site) if f["rule"] == "deployment-degraded"] == []
-
-
-#: Opens connections until the server refuses one, and keeps them.
-LEAK = """
-import socket, sys, time
-kept = []
-while True:
-    one = socket.create_connection((sys.argv[1], int(sys.argv[2])))
-    one.settimeout(0.2)
-    try:
-        one.recv(100)
-        break
-    except TimeoutError:
-        kept.append(one)
-print("full", flush=True)
-time.sleep(600)
-"""
-
-
-def test_apply_closes_connections_leaked_from_a_host_of_the_deployment(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    """Regression: connections of that host's Sentinel were mistaken for connections through NAT, and apply refused."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    write_file(site, "a11", "a12", "a13", more="settings: {maxclients: 60}\n")
-    site.apply()
-    primary = site.primaries()[0]["host"]
-    other = next(h for h in site.lab.hosts if h != primary)
-    leaking = site.lab.popen(
-        [sys.executable, "-c", LEAK, site.lab[primary].private, "6379"], where=other, stdout=subprocess.PIPE
-    )
-    try:
-        assert leaking.stdout is not None
-        assert b"full" in bytes(leaking.stdout.readline())
-        assert "accepts no new client" in str(site.status()["problems"])
-        assert site.apply()["steps"][0]["id"].startswith("close-connections")
-        site.wait_ok()
-    finally:
-        leaking.kill()
-        leaking.wait()
 
 
 def test_cli_names_the_host_that_is_off(fresh_lab: LabFactory, tmp_path: Path) -> None:

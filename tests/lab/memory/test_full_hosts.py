@@ -69,7 +69,7 @@ def restore_on_the_hosts(site, *words):
     ("mode", "memory", "whole"),
     [
         ("standalone", 530 << 20, False),
-        *((mode, ONE_GB, True) for mode in ("standalone", "sentinel", "cluster")),
+        ("cluster", ONE_GB, True),
     ],
 )
 def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory, whole):

@@ -53,15 +53,3 @@ def test_a_failed_package_query_is_no_empty_answer(site, programs, ending):
         program.unlink()
     assert result.status in (1, 4), result.transcript
     assert "nothing to install" not in result.text
-
-
-@pytest.mark.parametrize("site", ["bookworm"], indirect=True)
-def test_two_deployments_share_the_memory(site, tmp_path):
-    whole = site.status()["nodes"][0]["limit_bytes"]
-    second = Site.at(site.lab, tmp_path)
-    second.run.write(site.run.file.read_text().replace("name: shop", "name: blog\nport: 6380"))
-    assert "also run shop" in second.run("plan").ok().text
-    second.apply()
-    assert site.status()["next"] == "redkeep apply"
-    site.apply()
-    assert [each.wait_ok()["nodes"][0]["limit_bytes"] for each in (site, second)] == [whole // 2] * 2

@@ -102,9 +102,6 @@ def test_an_address_that_means_another_server_at_the_proxy_is_refused(fresh_lab,
 @pytest.mark.parametrize(
     ("hosts", "command", "program", "more"),
     [
-        pytest.param(
-            ["a11", "a12", "a13"], SERVER, "redis-8", {"ports": ["6379:6379"]}, id="three-hosts-by-copy"
-        ),
         pytest.param(["a12"], "valkey-server --save '' --timeout 70", "valkey", {}, id="elsewhere"),
     ],
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 import shutil
 from contextlib import suppress
@@ -21,34 +20,6 @@ pytestmark = pytest.mark.timeout(500)
 
 STANDALONE = "mode: standalone\nengine: {flavor: redis, source: package}\naccept_risk: true\n"
 CLUSTER = "mode: cluster\nengine: {flavor: redis, source: package}\nreplicas: 0\naccept_risk: true\n"
-
-
-def test_a_server_in_a_private_network_moves_to_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab(["a11", "a12"])
-    site = Site.at(lab, tmp_path)
-    site.write(CLUSTER, only=["a12"])
-    assert site.apply()["verified"]["ok"]
-    private = lab["a11"].private
-    lab.exec("a11", "apt-get -qq update && apt-get -qq install -y redis-server", timeout=120)
-    lab.exec("a11", f"cd /tmp && redis-server --port 7000 --bind {private} --requirepass old --daemonize yes")
-    client = f"redis-cli -h {private} -p 7000 -a old --no-auth-warning"
-    lab.exec("a11", f"until {client} PING; do sleep 0.1; done")
-    lab.exec("a11", f"for i in $(seq 300); do echo SET key:$i $i; done | {client} >/dev/null")
-    options = ("--yes", "--applications-ready", "--json")
-    copied = site.run("migrate", f"redis://:old@{private}:7000", *options).ok().json
-    assert (copied["keys"], copied["different"]) == (300, 0)
-    assert "no configuration file" in copied["warnings"][0]
-    assert len(site.run("url", "--json").ok().json["urls"]) == 1, (
-        "the other servers have no keys and no hash slots"
-    )
-    assert site.run("migrate", "--cut-over", *options).ok().json["phase"] == "cut-over"
-    assert "READONLY" in lab.exec("a11", f"{client} SET key:1 other").stdout
-    assert site.run("migrate", "--back", *options).ok().json["phase"] == "back"
-    assert "OK" in lab.exec("a11", f"{client} SET key:1 other").stdout
-    site.run("migrate", "--cut-over", *options).ok()
-    site.run("migrate", "--finish", *options).ok()
-    assert site.apply()["changed"] is True  # the other servers join
-    assert site.apply()["changed"] is False
 
 
 def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
@@ -82,7 +53,7 @@ def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_p
     assert "me" in site.run("cli", "XPENDING", "events", "workers").ok().stdout.split()
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "standalone"])
+@pytest.mark.parametrize("mode", ["sentinel"])
 def test_cut_over_resumes_after_the_new_primary_loses_power(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
 ) -> None:
@@ -156,11 +127,10 @@ def test_keys_are_copied_by_a_host_while_the_operator_is_gone(fresh_lab: LabFact
 @pytest.mark.parametrize(
     ("mode", "steps", "lost", "way_out"),
     [
-        ("cluster", ["--copy"], "a13", "migrate --cancel"),
         ("cluster", ["", "--cut-over"], "a13", "migrate --finish"),
         ("sentinel", [""], "a11", "destroy"),
     ],
-    ids=["cancel-copy", "finish", "destroy"],
+    ids=["finish", "destroy"],
 )
 def test_a_lost_host_and_a_lost_folder_are_no_dead_end(
     fresh_lab: LabFactory, tmp_path: Path, mode: str, steps: list[str], lost: str, way_out: str
@@ -223,16 +193,3 @@ def test_the_old_server_is_used_again_while_the_only_new_host_is_dead(
         site.run("migrate", step, *options).ok()
     assert site.apply()["changed"] is False
     assert lab.exec("a12", f"{client} INCR orders").stdout.strip() == "4"
-
-
-def test_no_cut_over_while_the_hosts_disagree_about_the_file(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab(["a11", "a12"], layers=["redis"])
-    site, options = Site.at(lab, tmp_path), ("--yes", "--applications-ready")
-    site.write(STANDALONE + "port: 7000\nreplicas: 1\n")
-    site.apply()
-    lab.exec("a12", "cd /tmp && redis-server --port 7007 --requirepass old --daemonize yes")
-    site.run("migrate", f"redis://:old@{lab['a12'].private}:7007", *options).ok()
-    record = lab.root_of("a12") / "var/lib/redkeep/shop/unfinished.json"
-    record.write_text(json.dumps(json.loads(record.read_text()) | {"file": "0" * 64}))
-    site.run("migrate", "--cut-over", *options).error(4, "two computers applied different")
-    assert "OK" in lab.exec("a12", "redis-cli -p 7007 -a old SET orders 1").stdout

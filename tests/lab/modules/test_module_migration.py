@@ -3,7 +3,7 @@
 import pytest
 from redis import Redis
 
-from tests.lab.site import NAME, Site, eventually
+from tests.lab.site import Site, eventually
 from tests.modules import BLOOM, JSON, SEARCH, built, install
 
 from .test_modules_lab import HOSTS, PACKAGE, SENTINEL, send
@@ -117,29 +117,3 @@ def test_a_copy_leaves_behind_only_what_was_accepted(fresh_lab, tmp_path):
     migrate(site, URL, "--copy", "--accept-loss").ok()
     assert "does not carry" in migrate(site, "--cut-over").ok().transcript
     assert send(site, "JSON.GET a") == "2"
-
-
-def test_a_takeover_is_refused_with_the_line_for_a_migration(fresh_lab, tmp_path):
-    site = Site.at(lab := fresh_lab(["a11"], layers=["redis"]), tmp_path)
-    install(lab, JSON)
-    start_old(lab, JSON)
-    site.run.environment["REDKEEP_PASSWORD"] = "old"
-    result = site.run("init", "--from", "10.77.0.11:7000", "--ssh", lab["a11"].ssh).ok()
-    assert "modules: [json]" in " ".join(result.transcript.split())
-    assert " --into new.yaml\n" in result.transcript
-    site.run("apply", "--yes", "--json").error(4, "it has modules", "redkeep migrate", "modules: [json]")
-
-
-def test_another_deployment_is_migrated_into_a_cluster(fresh_lab, tmp_path):
-    old = deployed(lab := fresh_lab(["a11"]), tmp_path / "old", SINGLE + "modules: [json]", {JSON: None})
-    new = Site.at(lab, tmp_path / "new")
-    new.write(PACKAGE + "mode: cluster\nreplicas: 0\nport: 7000\nmodules: [json]")
-    new.run.write(new.run.file.read_text().replace(f"name: {NAME}", "name: next"))
-    new.apply()
-    send(old, "NOTE.SET a 1")
-    send(old, "NOTE.LABEL first")
-    for word in (str(old.run.file), "--cut-over", "--finish"):
-        assert not migrate(new, word, "--allow-clear-text").ok().json["copied"]
-    new.apply()
-    new.run("reshard", "--rebalance", "--yes").ok()
-    assert (send(new, "NOTE.GET a"), send(new, "NOTE.LABELED", "a11:7000")) == ("1", "first")

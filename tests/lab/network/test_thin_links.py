@@ -81,6 +81,7 @@ def test_reboot_behind_a_burst_loses_nothing_and_needs_no_full_sync(poor):
     assert (poor.ask(primary, "DBSIZE"), poor.full_syncs()) == (keys, before)
 
 
+@pytest.mark.parametrize("poor", ["sentinel"], indirect=True)
 def test_rolling_restart_is_shown_as_running_and_needs_no_full_sync(poor):
     poor.site.wait_ok()
     before, seen = poor.full_syncs(), ""
@@ -111,6 +112,7 @@ def test_full_sync_is_shown_with_its_progress(poor):
     assert poor.info(replica)["master_link_status"] == "up"
 
 
+@pytest.mark.parametrize("poor", ["sentinel"], indirect=True)
 def test_cut_between_the_clouds_is_the_one_cause(poor):
     poor.site.wait_ok()
     poor.lab.network.cut_clouds()

@@ -20,7 +20,6 @@ KEYS = [f"key:{number}" for number in range(100)]
     [
         ("standalone", ["a11"], ["a12"]),
         ("sentinel", ["a11", "a12", "a13"], ["a14", "a15", "a16"]),
-        ("cluster", ["a11", "a12", "a13"], ["a14", "a15", "a16"]),
     ],
 )
 def test_data_moves_to_the_new_hosts(

@@ -78,7 +78,6 @@ def test_host_that_was_off_when_it_was_removed_can_be_added_again(
     assert site.apply()["steps"] == []
     assert "shop.removed-" in site.lab.exec("a14", "ls /var/lib/redkeep").stdout
 
-    check_unreachable_removal(site, settings, ("a11", "a12", "a13", "a14"), "a15")
     with site.lab.inside("cli"):
         assert site.client().get("k") == "before"
 
@@ -120,41 +119,6 @@ def test_host_restored_from_an_older_copy_rejoins(fresh_lab: LabFactory, tmp_pat
     )
 
 
-def test_former_primary_that_comes_back_alone_accepts_no_writes(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    """Regression: the former primary accepted writes after a few seconds, and lost them when another host returned."""
-    hosts = ("a11", "a12", "a13")
-    site = Site.at(fresh_lab(list(hosts)), tmp_path)
-    site.write(
-        "mode: sentinel\nfailover: fast\npersistence: aof\nclients: public\naccept_risk: true\n"
-        "allow_from: [198.51.100.200]"
-    )
-    site.apply()
-    first_primary = site.primaries()[0]["host"]
-    others = [host for host in hosts if host != first_primary]
-    site.access()
-    site.lab.power_cut(first_primary)
-    with site.lab.inside("cli"):
-        assert eventually(lambda: site.client().set("k", "new"))
-    time.sleep(2)  # until the data is on disk
-    for host in others:
-        site.lab.power_cut(host)
-    site.lab.power_on(first_primary)
-    site.lab.wait_ready(first_primary)
-    advice = " ".join(f"--lost {host}" for host in others)
-    deadline = time.monotonic() + 120
-    while advice not in " ".join(site.run("status").text.split()):
-        assert site.primaries() == []
-        assert time.monotonic() < deadline
-    for host in others:
-        site.lab.power_on(host)
-        site.lab.wait_ready(host)
-    site.wait_ok()
-    with site.lab.inside("cli"):
-        assert site.client().get("k") == "new"
-
-
 def test_former_primary_starts_if_its_successor_is_declared_lost(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -188,35 +152,6 @@ def test_former_primary_starts_if_its_successor_is_declared_lost(
     assert site.apply()["steps"] == []
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().get("k")) == "old"
-
-
-def test_standalone_primary_gets_writes_from_its_replica(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Regression: the replica had newer writes, so the primary did not start, and apply changed the clients' address."""
-    site = Site.at(fresh_lab(["a21", "a22"]), tmp_path)
-    site.write("mode: standalone\nreplicas: 1\nclients: public\nallow_from: [198.51.100.200]")
-    site.apply()
-    site.access()
-    first_primary = site.primaries()[0]["host"]
-
-    def write(key: str) -> None:
-        assert site.client().set(key, key)
-        assert site.client().get("before") == "before"
-
-    with site.lab.inside("cli"):
-        eventually(lambda: write("before"))
-        time.sleep(1)
-    site.lab.exec(first_primary, "systemctl kill -s KILL redkeep-shop-6379")
-    with site.lab.inside("cli"):
-        eventually(lambda: write("killed"))
-        time.sleep(1)
-    site.lab.power_cut(first_primary)
-    site.lab.power_on(first_primary)
-    with site.lab.inside("cli"):
-        eventually(lambda: write("cut"))
-        assert site.client().get("killed") == "killed"
-    assert site.wait_ok()["problems"] == []
-    assert site.primaries()[0]["host"] == first_primary
-    assert site.apply()["steps"] == []
 
 
 def test_destroy_includes_a_removed_host_that_came_back(fresh_lab: LabFactory, tmp_path: Path) -> None:

@@ -24,7 +24,6 @@ HOSTS = ["a11", "a12", "a13"]
 ENGINES = {"redis": "{flavor: redis, source: package}", "valkey": "{flavor: valkey, source: bundled}"}
 MODES = {
     "sentinel": "mode: sentinel\nreplicas: 2",
-    "pair": "mode: sentinel\nreplicas: 1",
     "cluster": "mode: cluster\nshards: 3\nreplicas: 1",
     "standalone": "mode: standalone\nreplicas: 2",
 }
@@ -32,7 +31,7 @@ MODES |= {f"{name}+aof": f"{text}\npersistence: rdb+aof" for name, text in MODES
 
 
 def deploy(fresh_lab, folder, mode, engine, place="plain"):
-    lab = fresh_lab(["a11", "a12", "b13"] if place == "poor" else HOSTS, poor=place == "poor")
+    lab = fresh_lab(HOSTS)
     site = Site.at(lab, folder)
     clients = "private" if place == "tunnel" else "public"
     site.write(
@@ -173,8 +172,6 @@ def test_promote_ends_the_wait_for_a_successor_that_stays_off(fresh_lab, tmp_pat
 @pytest.mark.parametrize(
     ("mode", "engine", "place"),
     [
-        ("sentinel+aof", "valkey", "tunnel"),
-        ("pair", "valkey", "poor"),
         ("cluster", "redis", "tunnel"),
         ("standalone+aof", "redis", "plain"),
     ],

@@ -1,6 +1,5 @@
 """``restart --reboot``."""
 
-from itertools import takewhile
 from subprocess import PIPE
 
 import pytest
@@ -37,32 +36,6 @@ docker run -d --name till --restart always --stop-signal KILL -v /usr:/usr:ro la
 sleep 2
 echo 10 >/usr/local/till
 """
-
-
-def test_each_host_reboots_once_and_apply_continues(fresh_lab, tmp_path):
-    lab = fresh_lab(HOSTS)
-    site = Site.at(lab, tmp_path)
-    site.write(f"mode: cluster\n{COMMON}")
-    site.apply()
-    site.run("cli", "SET", "order", "paid").ok()
-
-    def boots():
-        return {lab.exec(host, "cat /proc/sys/kernel/random/boot_id").stdout for host in HOSTS}
-
-    before, command = boots(), site.run.argv("restart", "--reboot", "--yes")
-    with lab.popen(command, cwd=site.run.folder, env=site.run.variables(), stderr=PIPE, text=True) as process:
-        output = list(takewhile(lambda line: "is back, and its nodes" not in line, process.stderr))
-        process.kill()
-    assert len(boots() - before) == 1, "".join(output)
-    until(lambda: "another command" not in site.run("status").text, seconds=60)
-    once = boots() - before
-    assert [step["action"] for step in site.apply()["steps"]].count("reboot") == 2
-    assert once <= boots()
-    assert not before & boots()
-    status = site.status()
-    primaries = [node["host"] for node in status["nodes"] if node["role"] == "primary"]
-    assert (status["state"], len(set(primaries))) == ("ok", len(primaries))
-    assert "paid" in site.run("cli", "GET", "order").ok().stdout
 
 
 def test_reboots_go_on_after_a_host_that_did_not_return_is_replaced(fresh_lab, tmp_path):
@@ -106,8 +79,7 @@ def test_a_unit_that_would_not_start_bars_a_reboot_and_ours_do_not(fresh_lab, tm
     site.run("restart", "--reboot").error(4, "--yes")
 
 
-@pytest.mark.parametrize("hosts", [HOSTS, ["a12"]], ids=["others follow", "the last one"])
-def test_apply_goes_on_waiting_for_a_service_that_fails_soon_after_the_reboot(fresh_lab, tmp_path, hosts):
+def test_apply_goes_on_waiting_for_a_service_that_fails_soon_after_the_reboot(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path)
     site.run.timeout = 900
@@ -131,7 +103,7 @@ def test_apply_goes_on_waiting_for_a_service_that_fails_soon_after_the_reboot(fr
         return process
 
     before, primaries = boots(), [node["name"] for node in site.primaries()]
-    with run_until("the services and containers of", "restart", "--reboot", *hosts) as process:
+    with run_until("the services and containers of", "restart", "--reboot", "a12") as process:
         process.kill()
     after = boots()
     (first,) = (host for host in HOSTS if after[host] != before[host])

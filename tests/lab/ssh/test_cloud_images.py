@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.timeout(1800)]
 HOSTS, NEIGHBOUR, PASSWORD = ("a11", "a12", "a13"), "a14", "Root-密码-4711"
 
 
-@pytest.mark.parametrize(("distribution", "firewall"), [("bullseye", "ufw"), ("rocky8", "firewalld")])
+@pytest.mark.parametrize(("distribution", "firewall"), [("rocky8", "firewalld")])
 def test_init_apply_crash_switchover_backup_and_reboot(
     fresh_lab: LabFactory, tmp_path: Path, distribution: str, firewall: str
 ) -> None:

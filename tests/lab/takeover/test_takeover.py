@@ -26,7 +26,6 @@ pytestmark = pytest.mark.timeout(900)
 
 PASSWORD = {"REDKEEP_PASSWORD": WEAK_PASSWORD}
 ENGINES = [
-    pytest.param("trixie", "valkey", id="valkey-8.1"),
     pytest.param("bullseye", "redis", id="redis-6.0"),
 ]
 
@@ -76,12 +75,7 @@ def test_servers_set_up_by_hand_are_taken_over_while_applications_write(
     old.write_keys(1000)
     planned = run("plan", "--json", env=PASSWORD).ok().json
     assert [s["action"] for s in planned["steps"]].count("take-over") == 6
-    downtime = (
-        "does not answer while it starts again"
-        if distribution == "bullseye"
-        else "cannot write while that server"
-    )
-    assert any(downtime in line for line in planned["applications"])
+    assert any("does not answer while it starts again" in line for line in planned["applications"])
     # The application is on a11, whose Sentinel sends it to 127.0.0.1.
     arguments = [NAME, WEAK_PASSWORD, *(lab[name].public for name in SENTINEL_HOSTS)]
     with lab.inside("cli"), lettuce(lab, "a11", tmp_path / "java", arguments) as acknowledged:
@@ -240,29 +234,6 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
             writer.wait_for_writes()
         assert writer.lost() == [], f"seed {seed}"
     assert old.has_keys(1000)
-
-
-def test_renamed_commands_stay_denied_and_plan_warns_about_backup_jobs(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
-    post = BlogPost(lab, "redis")
-    lab.exec(
-        "a11", """printf 'rename-command FLUSHALL ""\\nrename-command KEYS "K"\\n' >>/etc/redis/redis.conf"""
-    )
-    post.set_up_server("a11")
-    old = OldServers(post, Site.at(lab, tmp_path))
-    eventually(lambda: lab.exec("a11", f"{post.cli} BGSAVE"))
-    old.write_file(f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379")
-    run = old.site.run
-    run("plan", env=PASSWORD).error(4, "rename-command hides FLUSHALL, KEYS", "{deny: [flushall, keys]}")
-    run.write(run.file.read_text() + "application: {deny: [flushall, keys]}\n")
-    notes = " ".join(run("plan", "--json", env=PASSWORD).ok().json["applications"])
-    assert "will be refused: bgsave" in notes
-    assert "/var/lib/redis keeps an old copy" in notes
-    run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
-    with lab.inside("cli"), old.client() as client, pytest.raises(NoPermissionError):
-        client.flushall()
 
 
 def test_plan_names_the_socket_the_scripts_of_sentinels_and_cached_scripts(

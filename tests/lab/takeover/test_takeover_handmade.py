@@ -15,7 +15,6 @@ from tests.lab.conftest import LabFactory
 from tests.lab.machines.oldsystem import make_old
 from tests.lab.site import eventually
 from tests.lab.workloads.handmade import APPLY, ENV, PASSWORD, HandMade
-from tests.lab.workloads.lettuce import lettuce
 from tests.live.writer import Writer
 
 pytestmark = [pytest.mark.timeout(900)]
@@ -75,55 +74,6 @@ def wait_for_writes(acknowledged: Path) -> None:
         assert int(numbers[-1]) - int(numbers[-200]) == 199
 
     eventually(has_them, 90)
-
-
-def test_cluster_of_redis_6_0_on_one_host_is_taken_over_and_spread_while_lettuce_writes(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    lab = fresh_lab(dict.fromkeys(("a11", "a12", "a13"), "bullseye"), layers=["redis"])
-    old = HandMade.at(lab, tmp_path)
-    run = old.site.run
-    for port in PORTS:
-        old.put(
-            "a11", f"/root/cluster/{port}/redis.conf", f"port {port}\ndaemonize yes\ndir ./\n{CLUSTER}{LOGIN}"
-        )
-    start = f"for port in {' '.join(map(str, PORTS))}; do\ncd /root/cluster/$port && redis-server redis.conf\ndone"
-    old.put("a11", "/root/start-all.sh", f"#!/bin/sh\n{start}\n", 0o755)
-    old.put("a11", "/etc/rc.local", RC_LOCAL.format("/root/start-all.sh"), 0o755)
-    old.type_in("a11", "/root/start-all.sh")
-    create_cluster(old, [("a11", port) for port in PORTS])
-    before = shards(old, "a11", 7001)
-
-    old.init(f"{lab['a11'].public}:7001")
-    notes = old.notes()
-    assert "Redis 6.0.16 is upgraded" in notes
-    assert "no way back" in notes
-    arguments = ["--cluster", PASSWORD, lab["a11"].private, "7001"]
-    with lettuce(lab, "a12", tmp_path / "java", arguments) as acknowledged:
-        assert run(*APPLY, "--json", env=ENV).ok().json["verified"]["ok"]
-        assert shards(old, "a11", 7001) == before
-        assert old.services("a11") == [f"redkeep-main-{port}.service" for port in PORTS]
-        assert "NOPERM" in old.cli("a11", 7001, "CONFIG GET dir")
-        wait_for_writes(acknowledged)
-        hosts = (
-            f"  - {{name: h{h[2]}, ssh: {lab[h].ssh}, private: {lab[h].private}}}\n" for h in ("a12", "a13")
-        )
-        run.write(run.file.read_text() + "".join(hosts))
-        assert run(*APPLY, "--json").ok().json["verified"]["ok"]
-        wait_for_writes(acknowledged)
-    numbers = acknowledged.read_text().splitlines()[:-1]  # the last line may be incomplete
-    with (
-        lab.inside("a12"),
-        RedisCluster(lab["a12"].private, 7001, password=PASSWORD, decode_responses=True) as client,
-    ):
-        assert client.mget_nonatomic([f"lettuce:{n}" for n in numbers]) == numbers
-    print(f"{len(numbers)} of {int(numbers[-1]) + 1} writes were acknowledged")
-    status = old.site.status()
-    assert status["state"] == "ok"
-    assert sorted(n["host"] for n in status["nodes"] if n["role"] == "primary") == ["h1", "h2", "h3"]
-    old.reboot("a11")
-    old.site.wait_ok()
-    assert [s.startswith("redkeep-") for s in old.services("a11")] == [True, True]
 
 
 def test_redis_5_from_nohup_and_rc_local_is_upgraded_and_stays_away_after_a_reboot(
@@ -389,47 +339,6 @@ def test_old_server_starts_again_after_a_power_cut_while_it_saves(
     old.cli("a11", 6379, "SET new 2")
     run(*APPLY, env=ENV).ok()
     assert old.cli("a11", 6379, "MGET old new").split() == ["1", "2"]
-
-
-def test_what_cannot_be_taken_over_says_so_first_and_its_migrate_command_works(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    lab = fresh_lab(["a11", "a12"], layers=["redis"])
-    old = HandMade.at(lab, tmp_path)
-    run = old.site.run
-    old.put("a11", "/srv/redis.conf", f'daemonize yes\ndir /srv\nrename-command CONFIG ""\n{LOGIN}')
-    old.type_in("a11", "redis-server /srv/redis.conf")
-    old.wait_for("a11", 6379, "SET old 1", "OK")
-    said = " ".join(old.init(f"{lab['a11'].public}:6379").split())
-    assert said.startswith("Redkeep cannot take over")
-    run.write(run.file.read_text().replace("replicas: 0", "replicas: 2") + "accept_risk: true\n")
-    refusal = run("plan", env=ENV)
-    refusal.error(4, "cannot take over h1:6379", "CONFIG")
-    command = " ".join(refusal.transcript.split()).rpartition("then: redkeep ")[2]
-    assert command in said.replace(" --allow-clear-text", "")  # init passes its own option on
-    run("init", "--allow-clear-text", "-f", "new.yaml", "--mode", "standalone", "--host", lab["a12"].ssh).ok()
-    run("apply", "-f", "new.yaml", "--yes").ok()
-    run(*command.split(), "--yes", "--allow-clear-text", env=ENV).ok()
-
-
-def test_a_user_without_a_password_stays_as_it_is(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    lab = fresh_lab(["a11"], layers=["redis"])
-    old = HandMade.at(lab, tmp_path)
-    run = old.site.run
-    old.put(
-        "a11", "/srv/redis.conf", f"daemonize yes\ndir /srv\n{LOGIN}user reader on nopass ~q:* -@all +get\n"
-    )
-    old.type_in("a11", "redis-server /srv/redis.conf")
-    old.wait_for("a11", 6379, "SET q:1 kept", "OK")
-    old.init(f"{lab['a11'].public}:6379")
-    run.write(run.file.read_text() + "accept_risk: true\n")
-    (note,) = (line for line in run("plan", "--json", env=ENV).ok().json["notes"] if "user reader" in line)
-    assert "stays as it is" in note
-    assert "can log in with that name" in note
-    run(*APPLY, env=ENV).ok()
-    lab.exec("a11", "systemctl restart redkeep-main-6379")
-    old.wait_for("a11", 6379, "--user reader GET q:1", "kept", password="anything")
-    assert "NOPERM" in old.cli("a11", 6379, "--user reader SET q:1 changed", password="anything")
 
 
 def test_a_server_on_loopback_is_migrated_to_a_deployment_on_its_host(

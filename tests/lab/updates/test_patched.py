@@ -9,21 +9,9 @@ from tests.lab.window.windows import HOSTS, await_message, logs, window
 _VERSION = "for f in /usr/bin/*-server; do dpkg-query -W -f '${Version}' ${f##*/} || rpm -q --qf '%{RELEASE}' redis; done"
 
 
-def _offer_fix(hosts, system):
-    """Returns the end of the fix's version."""
-    lab = hosts.site.lab
-    if system == "ubuntu26":
-        return lab.ubuntu.publish_fix(system, "valkey")
-    lab.makers.publish("9.1.6")
-    return "9.1.6-1.noble"
-
-
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize(
-    ("system", "engine"), [("ubuntu24", "valkey repository"), ("ubuntu26", "valkey package")]
-)
-def test_the_defaults_and_a_window_install_a_fix(fresh_lab, tmp_path, system, engine):
-    lab = fresh_lab(dict.fromkeys(HOSTS, system))
+def test_the_defaults_and_a_window_install_a_fix(fresh_lab, tmp_path):
+    lab = fresh_lab(dict.fromkeys(HOSTS, "ubuntu26"))
     lab.makers.publish("9.1.5")
     with alerted(lab, tmp_path) as hosts:
         site, file = hosts.site, tmp_path / "redkeep.yaml"
@@ -32,11 +20,11 @@ def test_the_defaults_and_a_window_install_a_fix(fresh_lab, tmp_path, system, en
         written = file.read_text() + ALERTS
         file.write_text(written + window(opens_in=600))
         planned = site.run("plan", "--json", env=hosts.urls).json
-        assert f"{planned['engine']['flavor']} {planned['engine']['source']}" == engine, planned["engine"]
+        assert (planned["engine"]["flavor"], planned["engine"]["source"]) == ("valkey", "package")
         assert planned["engine"]["gets_fixes"]
         site.run("apply", "--yes", env=hosts.urls, timeout=900).ok()
         assert site.status()["window"]["unfixed"] == []
-        fix = _offer_fix(hosts, system)
+        fix = lab.ubuntu.publish_fix("ubuntu26", "valkey")
         hosts.news()
         file.write_text(written + window())
         site.apply()

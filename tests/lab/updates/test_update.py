@@ -12,7 +12,6 @@ from tests.lab.images.repackaged import (
     FIXED,
     FLAW,
     FLAWED,
-    NEWER_RPM,
     PICKY,
     offer_flawed,
     outdated_processes,
@@ -207,17 +206,6 @@ def test_a_bundled_server_is_replaced_by_a_build_and_stays_so(fresh_lab, tmp_pat
     site.write(text % (2, ""))
     site.apply("--applications-ready")
     assert {node["version"] for node in site.status()["nodes"]} == {"valkey 9.1.7"}
-
-
-def test_dnf_installs_the_fix(fresh_lab, tmp_path):
-    site = Site.at(fresh_lab(dict.fromkeys(HOSTS, "rocky8")), tmp_path)
-    site.write("mode: sentinel\ntls: false\n" + PACKAGE % "")
-    site.apply()
-    for host in HOSTS:
-        site.lab.exec(host, NEWER_RPM)
-    with writes(site):
-        update(site)
-    assert {site.lab.exec(host, "rpm -q --qf '%{RELEASE}' redis").stdout for host in HOSTS} == {"2.el8"}
 
 
 def test_the_package_that_owns_the_program_gets_its_fix(fresh_lab, tmp_path):

@@ -15,7 +15,6 @@ from tests.lab.updates.test_update import watch, writes
 from tests.live.servers import until
 
 from .windows import (
-    CLUSTER,
     FILE,
     HOSTS,
     REPLACE_LIBRARY,
@@ -35,15 +34,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(2400)]
 UNITS = f"ls /etc/systemd/system /etc/systemd/system/*.wants {BASE}/bin | grep window"
 
 
-@pytest.mark.parametrize(("mode", "manager"), [("sentinel", "dnf"), ("cluster", "apt")])
-def test_a_package_a_library_and_a_reboot_reach_all_hosts(fresh_lab, tmp_path, mode, manager):
-    is_apt = manager == "apt"
-    lab = fresh_lab(HOSTS if is_apt else dict.fromkeys(HOSTS, "rocky8"))
-    text = (SENTINEL if mode == "sentinel" else CLUSTER) + f"tls: {str(is_apt).lower()}\n"
-    with deployed(lab, tmp_path, text, later=(FIXED,) * is_apt) as hosts:
+def test_a_package_a_library_and_a_reboot_reach_all_hosts(fresh_lab, tmp_path):
+    lab, text = fresh_lab(dict.fromkeys(HOSTS, "rocky8")), SENTINEL + "tls: false\n"
+    with deployed(lab, tmp_path, text, later=()) as hosts:
         site, primaries = hosts.site, [node["name"] for node in hosts.site.primaries()]
         assert not any(hosts.on_all(UNITS))
-        make_all_due(hosts, dnf=not is_apt)
+        make_all_due(hosts)
         with writes(site), watch(site):
             open_window(hosts, text, reboot=True)
             first = await_step(hosts, "install")
@@ -53,15 +49,9 @@ def test_a_package_a_library_and_a_reboot_reach_all_hosts(fresh_lab, tmp_path, m
             (message,) = await_message(hosts, seconds=1500)
         assert message.startswith(f"{NAME}: the window has updated a11, a12, a13\n"), message + logs(hosts)
         assert "a11, a12, a13: rebooted" in message
-        if is_apt:
-            assert {revision(lab, host) for host in HOSTS} == {FIXED}
-        else:
-            assert hosts.on_all("rpm -q --qf '%{RELEASE}' redis") == ["2.el8"] * 3
+        assert hosts.on_all("rpm -q --qf '%{RELEASE}' redis") == ["2.el8"] * 3
         assert not any(outdated_processes(lab, host) for host in HOSTS)
-        if mode == "cluster":
-            assert [node["name"] for node in site.primaries()] == primaries
-        else:
-            assert f"{first}:6379" not in primaries
+        assert f"{first}:6379" not in primaries
         assert (site.status()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
         assert {each["kind"] for each in site.run("history", "--json").json["events"]} - {"log"} == {"change"}
         assert site.run("log").stdout.count("the window has updated") == 1

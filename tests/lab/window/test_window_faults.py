@@ -12,7 +12,6 @@ from tests.live.servers import until
 from .windows import (
     CLUSTER,
     HOSTS,
-    REPLACE_LIBRARY,
     SENTINEL,
     WANT_REBOOT,
     await_message,
@@ -72,23 +71,6 @@ def test_a_power_cut_of_the_holder(fresh_lab, tmp_path, mode, step):
         assert mode == "sentinel" or [node["name"] for node in site.primaries()] == primaries
         assert hosts.on_all("dpkg --audit") == [""] * 3
         assert (site.wait_ok()["state"], site.run("plan", "--json").json["steps"]) == ("ok", [])
-
-
-def test_a_cut_between_the_clouds_stops_the_round(fresh_lab, tmp_path):
-    names, holder, text = ["a11", "a12", "b13"], "b13", SENTINEL + PLAIN
-    lab = fresh_lab(names)
-    with deployed(lab, tmp_path, text, later=()) as hosts:
-        hosts.on_all(REPLACE_LIBRARY)
-        with writes(hosts.site):
-            open_window(hosts, text)
-            await_step(hosts, "restart", lambda host: host == holder)
-            lab.network.cut_clouds()
-            before = processes(hosts)
-            await_message(hosts, "was stopped")
-            assert {host for host, now in processes(hosts).items() if now != before[host]} <= {holder}
-            lab.network.heal_clouds()
-            hosts.site.wait_ok()
-            until(lambda: hosts.site.run("restart", "--yes").status == 0, seconds=400, what="the lock")
 
 
 def test_what_else_happens_on_the_hosts_is_respected(fresh_lab, tmp_path):

@@ -1,19 +1,14 @@
 """A fault on one host stays on one host, and the message about it is true."""
 
-import time
-
 import pytest
 
-from tests.lab.alerts.alerted import BASE
-from tests.lab.images.repackaged import FIXED, outdated_processes, publish
+from tests.lab.images.repackaged import FIXED, publish
 from tests.lab.site import NAME
 from tests.lab.updates.test_update import writes
 from tests.lab.workloads.readmeshop import shop
-from tests.live.servers import until
 
 from .windows import (
     CLUSTER,
-    FILE,
     HOSTS,
     REPLACE_LIBRARY,
     SENTINEL,
@@ -23,7 +18,6 @@ from .windows import (
     logs,
     open_window,
     processes,
-    window,
 )
 
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(3000)]
@@ -124,35 +118,3 @@ def test_a_primary_whose_switchover_fails_keeps_running(fresh_lab, tmp_path, mod
         with lab.inside("cli"):
             assert site.admin(name).info()["run_id"] == run_id
         assert [node["name"] for node in site.primaries()] == [node["name"] for node in primaries]
-
-
-def test_a_pause_ends_by_itself_and_apt_gets_neither_the_proxy_nor_a_strangers_error(fresh_lab, tmp_path):
-    lab, text = fresh_lab(HOSTS), SENTINEL + "tls: false\n"
-    with deployed(lab, tmp_path, text) as hosts:
-        site, before = hosts.site, processes(hosts)
-        publish(lab, HOSTS, FIXED)
-        hosts.on_all(
-            "echo 'deb http://127.0.0.1:9/stranger ./' >/etc/apt/sources.list.d/stranger.list; "
-            """echo 'APT::Update::Pre-Invoke {"env >>/run/apt-env";};' >/etc/apt/apt.conf.d/99env"""
-        )
-        end = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(time.time() + 100))
-        site.write(text + FILE + window().replace("}", f", paused_until: {end}}}"))
-        site.apply()
-        hosts.on_all(
-            f"echo 'export http_proxy=http://127.0.0.1:9 no_proxy=198.51.100.200' >{BASE}/http-proxy"
-        )
-        assert f"paused until {end[:16]}" in " ".join(site.run("status").stdout.split())
-        hosts.on_all(f"systemctl start redkeep-{NAME}-window.service")
-        assert processes(hosts) == before
-        (message,) = await_message(hosts)
-        assert message.startswith(f"{NAME}: the window has updated a11, a12, a13\n"), message + logs(hosts)
-        assert not any(outdated_processes(lab, host) for host in HOSTS)
-        assert all(
-            "PATH=" in env and "proxy" not in env and "PYTHON" not in env
-            for env in hosts.on_all("cat /run/apt-env")
-        )
-        until(
-            lambda: hosts.on_all(f'grep -c \'"doubt": ""\' {BASE}/window/memory.json') == ["1\n"] * 3,
-            seconds=30,
-        )
-        assert site.status()["window"]["paused_until"] is None

@@ -39,7 +39,10 @@ def test_one_server_gets_a_fix_a_broken_package_and_a_reboot(fresh_lab, tmp_path
             return pause_in(message), writer.longest_pause
 
         publish(lab, ["a11"], FIXED)
+        stranger = "/etc/apt/sources.list.d/stranger.list"  # its error must not hold the fix back
+        lab.exec("a11", f"echo 'deb http://127.0.0.1:9/stranger ./' >{stranger}")
         said, seen = round_with(1, f"{NAME}: the window has updated a11")
+        lab.exec("a11", f"rm {stranger}")
         assert (said, seen < 15) == (pytest.approx(seen, abs=1), True)
         expected = site.status()["window"]["expected_pause"]
         assert (expected["restart_seconds"], expected["restart_measured"]) == (

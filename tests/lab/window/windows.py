@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from redis.exceptions import RedisClusterException, RedisError
 
 from tests.lab.alerts.alerted import ALERTS, BASE, alerted
-from tests.lab.images.repackaged import FIXED, NEWER_RPM, offer_flawed, publish
+from tests.lab.images.repackaged import FIXED, NEWER_RPM, offer_flawed
 from tests.lab.site import NAME
 from tests.live.servers import until
 
@@ -48,13 +48,9 @@ def deployed(lab, folder, text, later=(FIXED,)):
         yield hosts
 
 
-def make_all_due(hosts, *, dnf):
-    """A fixed package and a reboot on each host, and a replaced library on one."""
-    if dnf:
-        hosts.on_all(NEWER_RPM + "mkdir -p /boot; touch /boot/vmlinuz-4.18.0-2")
-    else:
-        publish(hosts.site.lab, HOSTS, FIXED)
-        hosts.on_all(WANT_REBOOT)
+def make_all_due(hosts):
+    """A fixed rpm and a reboot on each host, and a replaced library on one."""
+    hosts.on_all(NEWER_RPM + "mkdir -p /boot; touch /boot/vmlinuz-4.18.0-2")
     hosts.site.lab.exec("a12", REPLACE_LIBRARY)
 
 

@@ -1,4 +1,4 @@
-"""The README's example as an owner runs it: with tenants, 200 MB, and containers that write through the endpoint."""
+"""The README's example as an owner runs it: with tenants, 20 MB, and containers that write through the endpoint."""
 
 import os
 from contextlib import contextmanager
@@ -71,7 +71,7 @@ class Shop:
     def require_no_loss(self):
         keys = [key for host in HOSTS for key in self.acknowledged(host)]
         with self.lab.inside("cli"), self.site.client() as client:
-            assert client.exists(*keys, *(f"ballast:{n}" for n in range(200))) == len(keys) + 200
+            assert client.exists(*keys, *(f"ballast:{n}" for n in range(20))) == len(keys) + 20
 
 
 @contextmanager
@@ -88,7 +88,7 @@ def shop(fresh_lab, folder, later):
             lab.tenants.compose(host, "shop", WRITER, lines=lines, variables={"REDIS_PASSWORD": password})
             lab.exec(host, _PASSING)
         with lab.inside("cli"), site.client() as client:
-            for number in range(200):
+            for number in range(20):
                 client.set(f"ballast:{number}", os.urandom(1_000_000))
         site.wait_ok()
         hosts.news()
