@@ -143,6 +143,7 @@ def test_life_of_an_account(site: Site, tmp_path: Path) -> None:
         shop.flushall()
 
 
+@pytest.mark.parametrize("site", [VALKEY], indirect=True, ids=str)
 def test_redkeep_works_without_the_user_default(site: Site) -> None:
     site.write("replicas: 1\ndrills: allowed\n" + OFF + ACCOUNTS)
     site.run("apply", *READY).ok()

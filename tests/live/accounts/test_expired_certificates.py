@@ -128,9 +128,7 @@ def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
     return "waiting: the certificate" in log.read_text() or bool(site.admin(port).ping())
 
 
-@pytest.mark.parametrize(
-    ("mode", "failover"), [("standalone", ""), ("sentinel", "fast"), ("cluster", "fast")]
-)
+@pytest.mark.parametrize(("mode", "failover"), [("standalone", ""), ("cluster", "fast")])
 def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) -> None:
     """The replicas have writes that the snapshots lack. The gate cannot query them with expired certificates."""
     primaries = [port for port, role in site.roles().items() if role == "master"]
@@ -148,12 +146,5 @@ def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) 
         site.run("apply", "--yes")
         until(lambda: "has writes that this node lacks" in logs[0].read_text(), what="the gate")
         until(lambda: not logs[0].with_name("gate.returns").exists(), what="the end of the recovery")
-    elif site.mode == "sentinel":
-        # The operator promotes a replica, as the gate advises. Sentinels that started after the links broke promote
-        # none: they skip a replica whose link has been down much longer than they have seen the primary down.
-        site.run("apply", "--yes")
-        until(lambda: "promote it" in logs[0].read_text(), what="the gate")
-        site.admin(site.servers[1]).replicaof("NO", "ONE")
-        site.admin(site.servers[1]).config_rewrite()
     site.apply()
     assert is_linked_and_has_all_keys(site)

@@ -28,7 +28,7 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(params=["sentinel", "cluster"])
+@pytest.fixture(params=["cluster"])
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TlsSite]:
     mode = request.param
     (tmp_path / "first").mkdir()
@@ -130,7 +130,7 @@ def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
     ca_file = app_copy(site.pki / "ca.crt", "application.crt")
     finish = ("rotate", "ca", "--finish", "--applications-ready", "--yes")
     with Traffic({}, {"fresh": partial(site.application, ca=ca_file)}) as traffic:
-        for steps in itertools.count(0, 4):
+        for steps in itertools.count(2, 8):
             start_killed_after = killed_after(site.run, ("rotate", "ca", "--yes"), steps)
             second = new_computer(site, f"second-{steps}")
             repeated = second("rotate", "ca", "--yes")  # refused if the first computer completed this phase

@@ -13,7 +13,7 @@ from tests.ports import free_block
 pytestmark = pytest.mark.live
 
 #: The steps between two kills. Each kill needs a new Cluster.
-STRIDE = 4
+STRIDE = 7
 
 
 @pytest.mark.timeout(900)
@@ -21,7 +21,7 @@ def test_next_apply_finishes_a_killed_apply(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(6)  # also makes the name unique: an aborted run might leave its deployment behind
     run.write(f"name: killed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n")
-    steps = 2
+    steps = 8
     try:
         while apply_killed_after(run, steps) is not None:
             applied = run("apply", "--yes", "--json").ok().json

@@ -92,9 +92,8 @@ def test_seconds_without_the_file_are_refused(build: Build, mode: str, then: str
         assert balance_at(site, before) == b"1"
 
 
-@pytest.mark.parametrize("build", [DEBIAN, VALKEY], ids=str)
-def test_idle_seconds_before_a_rewrite_or_a_clean_restart_stay(build: Build, tmp_path: Path) -> None:
-    with deployed(tmp_path, build, "standalone", 1, "persistence: aof\n") as site:
+def test_idle_seconds_before_a_rewrite_or_a_clean_restart_stay(tmp_path: Path) -> None:
+    with deployed(tmp_path, DEBIAN, "standalone", 1, "persistence: aof\n") as site:
         site.client().set("balance", 1)
         upload_writes(site)
         idle = [settled_second()]

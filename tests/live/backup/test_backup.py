@@ -170,6 +170,7 @@ def test_restore_is_saved_on_every_server_and_is_not_reported_as_a_flush(tmp_pat
         site.destroy()
 
 
+@in_one_mode
 def test_restore_after_flushall_brings_back_all_or_selected_keys_and_can_be_undone(site: Site) -> None:
     backup = site.run("backup", "now", "--json").ok().json
     with application(site) as client:
@@ -263,6 +264,7 @@ def test_backup_whose_snapshot_was_deleted_is_not_verified(site: Site, store: St
     site.run("restore", backup_id, "--yes").error(4, "damaged in the store")
 
 
+@in_one_mode
 def test_restore_replaces_functions_and_backs_them_up(site: Site) -> None:
     primaries = [site.admin(port) for port, role in site.roles().items() if role == "master"]
 
@@ -337,6 +339,7 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
 
 
 @pytest.mark.timeout(900)  # scheduled backups run with low CPU priority, so other tests slow them down
+@in_one_mode
 def test_new_hosts_do_not_overwrite_the_last_backup_of_lost_hosts(site: Site) -> None:
     assert not (first := run_backup_script(site, "due")).returncode, first.stderr
     backup = scheduled_backup(site)
@@ -414,6 +417,7 @@ def test_backup_is_verified_if_the_temporary_server_starts_after_the_download(
             file.write_text(text)
 
 
+@in_one_mode
 def test_refused_restore_deletes_no_keys(site: Site) -> None:
     backup_id = complete_backup(site)
     with (deployment_folder(site) / "operator.lock").open("a") as lock:
@@ -431,6 +435,7 @@ def test_refused_restore_deletes_no_keys(site: Site) -> None:
         assert client.get("key:1") == b"plain text 1"
 
 
+@in_one_mode
 def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -> None:
     backup_id = complete_backup(site)
     safety_backup = site.run("backup", "now", "--json").ok().json["id"]
@@ -445,6 +450,7 @@ def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -
     assert "restore" not in stored.requests
 
 
+@in_one_mode
 def test_backup_of_a_former_primary_is_not_verified(site: Site) -> None:
     backup_id = complete_backup(site)
     settings = deployment_folder(site) / "backup/settings"

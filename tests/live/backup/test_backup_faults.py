@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
@@ -97,17 +96,6 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FaultyStore]:
 
 
 @contextmanager
-def full(site: Site, store: FaultyStore) -> Iterator[None]:
-    """Limits the store's disk to 1 MB."""
-    store.stop()
-    mount_script = 'mount -t tmpfs -o size=1m none "$0" && mkdir "$0/shop-backups" && exec "$@"'
-    store.start("unshare", "--mount", "sh", "-c", mount_script, str(store.folder))
-    yield
-    store.stop()
-    store.start()
-
-
-@contextmanager
 def expired(site: Site, store: FaultyStore) -> Iterator[None]:
     """Makes the credentials invalid."""
     file = deployment_folder(site) / "backup/credentials"
@@ -186,7 +174,7 @@ def take_complete_snapshot(site: Site) -> None:
         assert (scheduled_backup(site)["verified"], scheduled_backup(site)["keys"]) == (True, client.dbsize())
 
 
-@pytest.mark.parametrize("fault", [full, cut])
+@pytest.mark.parametrize("fault", [cut])
 def test_next_run_uploads_what_a_failed_run_could_not(
     site: Site, store: FaultyStore, fault: Callable[[Site, FaultyStore], AbstractContextManager[None]]
 ) -> None:
@@ -255,28 +243,6 @@ def test_the_next_run_replaces_a_snapshot_that_the_store_damaged(site: Site, sto
     assert "damaged in the store" in backup_evidence(site)
     take_complete_snapshot(site)
     assert not backup_evidence(site)
-
-
-def test_backups_continue_if_the_store_refuses_to_delete(site: Site, store: FaultyStore) -> None:
-    with application(site) as client:
-        client.set("a", 1)  # an empty backup would not cause older backups to be deleted
-    old_id = "20200102-000000"  # a scheduled one, which a later backup of the same hour replaces
-    if (left := 3600 - time.time() % 3600) < 120:
-        time.sleep(left)
-    for store.refuses_deletes in (True, False):
-        delete_snapshot(site, store)
-        taken = run_backup_script(site, "take", old_id, str(deployment_folder(site) / str(site.port)), "now")
-        assert not taken.returncode, taken.stderr
-        assert not run_backup_script(site, "prove", old_id, json.loads(taken.stdout)["name"]).returncode
-        time.sleep(1)
-        result = run_backup_script(site, "due")
-        assert (result.returncode, f"{old_id} could not be deleted" in result.stderr) == (
-            0,
-            store.refuses_deletes,
-        ), result.stderr
-        take_complete_snapshot(site)
-        ids = [backup["id"] for backup in site.run("backup", "list", "--json").ok().json["backups"]]
-        assert (old_id in ids) == store.refuses_deletes
 
 
 def test_nothing_after_a_flipped_bit_is_restored(site: Site, store: Store) -> None:

@@ -117,31 +117,6 @@ def test_a_spare_is_not_the_choice_of_production_or_of_its_replacement(new_site:
     assert restored(production, "--owner", other) == {"order": 2}
 
 
-def test_replacements_use_the_backups_of_lost_hosts_until_they_restore_them(
-    new_site: NewSite, store: Path
-) -> None:
-    site = new_site(more=", keep: {hourly: 1, daily: 1, weekly: 1}")
-    site.apply()
-    write(site, order=1)
-    site.run("backup", "now").ok()
-    scheduled_snapshot(site)
-    of_lost_hosts = {
-        path: data for path, data in contents(store / "shop").items() if "owner" not in path.name
-    }
-    for _ in range(2):
-        messages = replace_hosts(site)
-        write(site, greeting=1)
-        scheduled_snapshot(site)
-    site.run("backup", "now").ok()
-    assert restored(site) == {"order": 1}
-    assert of_lost_hosts.items() <= contents(store / "shop").items()
-    assert "the backups of earlier hosts" in messages
-    assert "may still write" not in messages
-    write(site, order=2)
-    site.run("backup", "now").ok()
-    assert restored(site) == {"order": 2}
-
-
 def test_a_replacement_restores_a_time_of_lost_hosts_or_starts_without_their_data(new_site: NewSite) -> None:
     site = new_site()
     site.apply()

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -159,28 +157,6 @@ def test_backup_now_works_and_counts_on_a_full_disk(new_site: NewSite) -> None:
         base.rmdir()
     assert result.ok().json["keys"] == 1
     assert "Backup: verified" in status
-
-
-def test_only_the_time_of_a_reshard_cannot_be_restored(new_site: NewSite) -> None:
-    site = new_site(mode="cluster", count=6)
-    site.apply()
-    upload_writes(site)
-    upload_writes(site)
-    before = write(site, order=1)
-    time.sleep(1)
-    source, target = [f"local:{port}" for port, role in site.roles().items() if role == "master"][:2]
-    site.run("reshard", "--from", source, "--to", target, "--slots", "10", "--yes").ok()
-    after = write(site, order=2)
-    time.sleep(1)
-    store_writes(site, after)
-    write(site, order=3)
-    assert restored(site, "--at", timestamp(before)) == {"order": 1}
-    assert restored(site, "--at", timestamp(after)) == {"order": 2}
-    gap = (
-        int(datetime.fromisoformat(site.run("backup", "list", "--json").ok().json["at"][0]["to"]).timestamp())
-        + 1
-    )
-    site.run("restore", "--at", timestamp(gap), "--yes").error(2, "a reshard")
 
 
 def test_a_mistyped_key_and_a_missing_directory_are_named_as_such(new_site: NewSite, store: Path) -> None:

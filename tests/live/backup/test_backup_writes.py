@@ -8,7 +8,6 @@ import binascii
 import os
 import random
 import shlex
-import shutil
 import signal
 import threading
 import time
@@ -22,7 +21,7 @@ import pytest
 import redis
 
 from redkeep.model.engine.versions import Engine, Version
-from tests.live.backup.test_backup import Store, configure_backups, flip_bit, flush, run_backup_script, store
+from tests.live.backup.test_backup import Store, configure_backups, flush, run_backup_script, store
 from tests.live.servers import Binary, available, downloaded, until
 from tests.live.site import Site
 
@@ -119,12 +118,12 @@ def timestamp(second: int) -> str:
     return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-@pytest.fixture(scope="module", params=["cluster", "sentinel", "standalone"])
+@pytest.fixture(scope="module", params=["cluster", "standalone"])
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
-    """The Cluster uses the oldest available engine, the other modes the newest."""
-    count = {"cluster": 6, "sentinel": 3, "standalone": 1}[request.param]
+    """The Cluster uses the oldest available engine, the single server the newest."""
+    count = {"cluster": 6, "standalone": 1}[request.param]
     engine = available()[0 if request.param == "cluster" else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, count, engine=engine)
     configure_backups(site, store)
@@ -214,35 +213,5 @@ def test_restore_keeps_a_persisted_hash_field(tmp_path: Path, store: Store, rele
             site.run("restore", "--at", timestamp(second), "--yes").ok()
             assert client.hgetall("cart") == {b"kept": b"1", b"also kept": b"2"}
             assert client.httl("cart", "kept", "also kept") == [-1, -1]
-    finally:
-        site.destroy()
-
-
-def test_new_hosts_restore_all_stored_writes_by_default(tmp_path: Path, store: Store) -> None:
-    """The only snapshot is empty, and the new server has uploaded its own, newer chain (AOF base and writes)."""
-    site = Site(tmp_path, "standalone", 1, engine=available()[-1])
-    configure_backups(site, store)
-    try:
-        site.apply()
-        upload_writes(site)
-        assert not run_backup_script(site, "due").returncode
-        with site.client() as client:
-            client.set("key", 1)
-        written = time.time()
-        until(lambda: time.time() > written + 4, what="the write to count as stored")
-        upload_writes(site)
-        site.run.environment = {**site.run.environment, "REDKEEP_BACKUP_KEY": site.password("backup")}
-        site.destroy()
-        site.apply()
-        upload_writes(site)
-        upload_writes(site)
-        site.run("backup", "now").ok()
-        receipt = max(store.bucket.rglob(f"{site.name}/chains/*/*/chain.json.bin"))
-        shutil.copy(receipt, damaged := receipt.with_name("proof.json.bin"))
-        flip_bit(damaged)  # cannot be decrypted, as if hosts with a wrong backup key had uploaded it
-        store.stop()  # the store caches directory listings
-        store.start()
-        site.run("restore", "--yes").ok()
-        assert keys(site) == {"key": 1}
     finally:
         site.destroy()

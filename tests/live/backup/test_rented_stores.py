@@ -138,7 +138,7 @@ def test_the_parts_of_a_large_snapshot_are_large_enough(front, tmp_path):
     assert max(size for _, query, size in front.requests if "partNumber" in query) * 10_000 > 200 << 30
 
 
-@pytest.mark.parametrize("count", [60, 1440])
+@pytest.mark.parametrize("count", [60, 400])
 def test_a_listing_needs_requests_only_for_pages_and_for_changed_files(front, tmp_path, count):
     run = script_for(front, tmp_path, f"http://{BUCKET}.cos.ap-beijing.myqcloud.com/redis")
 

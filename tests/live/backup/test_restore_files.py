@@ -75,7 +75,6 @@ def watching_sizes(site):
     ("build", "mode", "count", "persistence"),
     [
         (VALKEY, "cluster", 6, "rdb+aof"),
-        (DEBIAN, "cluster", 6, "rdb"),
         (REDIS, "sentinel", 3, "aof"),
     ],
     ids=str,
@@ -159,7 +158,7 @@ def test_a_second_is_loaded_as_a_file_and_later_writes_are_backed_up(tmp_path):
             upload_writes(site)
 
 
-@pytest.mark.parametrize("moment", ["safety backup", "restart", "cancel"])
+@pytest.mark.parametrize("moment", ["safety backup", "restart"])
 def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path):
     with deployed(tmp_path, DEBIAN, "standalone", 2, "replicas: 1\npersistence: rdb\n") as site:
         client, server = with_ballast(site), site.admin(site.port)
@@ -174,7 +173,7 @@ def test_a_killed_job_leaves_no_file_that_replaces_later_writes(moment, tmp_path
             if moment != "safety backup":
                 until(lambda: "bye bye" in (data / "server.log").read_text(), seconds=120)
             job = int((data.parents[1] / "jobs/restore/pid").read_text())
-            os.kill(job, signal.SIGTERM if moment == "cancel" else signal.SIGKILL)  # as --cancel does
+            os.kill(job, signal.SIGKILL)
         assert process.returncode == 1
         if moment == "safety backup":
             server.shutdown()

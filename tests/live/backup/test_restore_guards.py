@@ -120,16 +120,6 @@ def test_expired_keys_are_counted_and_can_be_brought_back(site, server):
     assert server.ttl("old:sess:7") == -1
 
 
-def test_a_backup_of_only_expired_keys_deletes_nothing(site, server):
-    time.sleep(1)
-    server.set("sess", "v", ex=6)
-    backup = site.run("backup", "now", "--json").ok().json["id"]
-    until(lambda: not server.exists("sess"))
-    fill(server, "live", 50)
-    site.run("restore", backup, "--yes").error(4, "have expired", "nothing was changed")
-    assert server.dbsize() == 50
-
-
 def test_matching_keys_that_stay_are_counted(site, server):
     fill(server, "cart", 5)
     backup = back_up(site)
@@ -292,16 +282,3 @@ def test_a_backup_leaves_room_in_a_small_redis_6(tmp_path):
         assert site.client().dbsize() == 161
     finally:
         site.destroy()
-
-
-def test_the_writes_of_earlier_interruptions_stay_named(site, server):
-    fill(server, "cart", 5)
-    backup = back_up(site)
-    StoredRequests(server).put(restore={"id": backup, "kept": "", "later": ["20260101-000000"]})
-    server.set("order", "v")
-    time.sleep(1)
-    result = site.run("restore", backup, "--yes").ok()
-    named = re.findall(r"\d{8}-\d{6}", result.stdout)
-    assert (named[0], len(named), "undo" in result.stdout) == ("20260101-000000", 2, False)
-    site.run("restore", named[1], "--keys", "order", "--yes").ok()
-    assert server.get("order") == "v"

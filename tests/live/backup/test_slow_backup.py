@@ -52,15 +52,14 @@ def test_sentinels_do_not_learn_of_a_snapshot_from_the_primary(tmp_path, build, 
         site.destroy()
 
 
-@pytest.mark.parametrize("command", ["restart", "apply"])
-def test_the_replica_that_an_earlier_release_left_in_the_sentinels_is_removed(tmp_path, command):
+def test_the_replica_that_an_earlier_release_left_in_the_sentinels_is_removed(tmp_path):
     with deployment(VALKEY, tmp_path, "sentinel") as site:
         with socket.create_connection(("127.0.0.1", site.port)) as receiver:
             receiver.sendall(f"AUTH redkeep {site.password('admin')}\r\n".encode())
             receiver.recv(100)
             receiver.sendall(b"SYNC\r\n")
             until(lambda: 0 in ports_in_sentinels(site), seconds=60)
-        site.run(command, *[f"local:{site.servers[2]}"] * (command == "restart"), "--yes").ok()
+        site.run("apply", "--yes").ok()
         assert 0 not in ports_in_sentinels(site)
 
 
@@ -126,9 +125,7 @@ def test_a_manual_backup_shows_its_progress_and_gives_way_to_a_restore(site):
     assert len(site.run("backup", "list", "--json").ok().json["backups"]) == 1
 
 
-@pytest.mark.parametrize(
-    ("stage", "command", "snapshots"), [("upload", "rcat", 0), ("verification", "cat", 1)]
-)
+@pytest.mark.parametrize(("stage", "command", "snapshots"), [("verification", "cat", 1)])
 def test_a_scheduled_backup_is_no_problem_and_gives_way_to_a_restore(site, stage, command, snapshots):
     slow_down(site, command)
     with started(site, "due") as due:

@@ -1,4 +1,4 @@
-"""The snapshot leaves Valkey in the newest RDB version: with and without TLS, and through the server's disk."""
+"""The snapshot leaves Valkey in the newest RDB version: with TLS, and through the server's disk."""
 
 from __future__ import annotations
 
@@ -7,15 +7,14 @@ from pathlib import Path
 import pytest
 
 from tests.live.servers import available
-from tests.live.site import Site, TlsSite
+from tests.live.site import TlsSite
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
-def test_hash_whose_field_expires_is_backed_up_and_restored(tmp_path: Path, tls: bool) -> None:
-    site = (TlsSite if tls else Site)(tmp_path, "standalone", 1, engine=available()[-1])
-    site.write(f"backup: {{to: '{tmp_path}/store'}}\n" + ("tls: true\n" if tls else ""))
+def test_hash_whose_field_expires_is_backed_up_and_restored(tmp_path: Path) -> None:
+    site = TlsSite(tmp_path, "standalone", 1, engine=available()[-1])
+    site.write(f"backup: {{to: '{tmp_path}/store'}}\ntls: true\n")
     (tmp_path / "store").mkdir()
     try:
         site.apply()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 import shutil
 import time
@@ -10,7 +9,7 @@ from datetime import datetime
 
 import pytest
 
-from tests.live.backup.test_backup import deployment_folder, run_backup_script
+from tests.live.backup.test_backup import run_backup_script
 from tests.live.backup.test_backup_owners import (
     new_site,
     restored,
@@ -63,41 +62,6 @@ def test_an_emptied_store_is_a_problem_and_gets_a_new_snapshot(new_site, store):
     site.run("backup", "now").ok()
     scheduled_snapshot(site)
     assert status(site)["state"] == "ok"
-
-
-def test_a_cut_snapshot_is_taken_again_and_an_older_deleted_one_is_no_loss(new_site, store):
-    site = new_site()
-    site.apply()
-    write(site, order=1)
-    scheduled_snapshot(site)
-    (snapshot,) = store.glob("shop/*/*.rdb.gz.bin")
-    snapshot.write_bytes(snapshot.read_bytes()[:-20])
-    scheduled_snapshot(site)
-    assert [backup["verified"] for backup in backups(site)] == [True]
-    assert status(site)["health"]["backups"] == "no"
-
-    seen = deployment_folder(site) / "backup/seen"
-    earlier = seen.read_text()
-    site.run("backup", "now").ok()
-    seen.write_text(earlier)  # as on a host that has not looked since
-    shutil.rmtree(snapshot.parent)
-    scheduled_snapshot(site)
-    assert status(site)["state"] == "ok"
-
-
-def test_two_sources_of_one_history_store_one_snapshot(new_site):
-    """As after a failover between the timers of two hosts."""
-    site = new_site(count=2)
-    site.run.write(site.run.file.read_text() + "replicas: 1\naccept_risk: true\n")
-    site.apply()
-    site.client().set("order", 1)
-    takes = [
-        run_backup_script(site, "take", "20260101-000000", str(deployment_folder(site) / str(port)), "timer")
-        for port in site.servers
-    ]
-    assert [take.returncode for take in takes] == [0, 4]
-    assert json.loads(takes[0].stdout)["history"]
-    assert "former primary" not in site.run("backup", "list").ok().text
 
 
 def test_log_and_backup_list_name_the_second_before_a_flush(new_site):

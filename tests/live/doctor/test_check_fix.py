@@ -23,7 +23,7 @@ from tests.live.deployments import clustered, linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.fleets import cluster_nodes, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.netns import PUBLIC, in_public_network, needs_network
-from tests.live.servers import Binary, Server, running, until
+from tests.live.servers import Binary, Server, available, running, until
 from tests.ports import free_block
 
 pytestmark = pytest.mark.live
@@ -201,6 +201,7 @@ def test_wrong_quorums_are_repaired(any_binary: Binary, tmp_path: Path) -> None:
 
 
 @needs_network
+@pytest.mark.parametrize("binary", available()[:1], ids=str)
 def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_path: Path) -> None:
     """The deployment announces loopback addresses to remote clients, and lacks the password in some settings."""
     bind = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"

@@ -13,6 +13,7 @@ from tests.live.doctor.fixes import commands, run_lines
 from tests.live.servers import free_port, until
 from tests.live.site import Site
 from tests.modules import built
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.skipif(not shutil.which("gcc"), reason="needs gcc")]
 
@@ -55,8 +56,7 @@ def write_files(folder, start):
     return port, options
 
 
-@pytest.mark.parametrize("start", STARTS)
-@pytest.mark.parametrize("way", ["pasted", "--fix"])
+@pytest.mark.parametrize(("start", "way"), paired(STARTS, ["pasted", "--fix"]))
 def test_the_server_starts_again(binary, tmp_path, start, way):
     port, options = write_files(tmp_path, start)
     with started(binary, tmp_path, port, options):

@@ -15,7 +15,8 @@ from tests.live.doctor.diagnosis import Diagnosis, doctor, meanwhile
 from tests.live.doctor.fixes import run_fix
 from tests.live.doctor.test_rules_access import tls_files
 from tests.live.doctor.workloads import connections, fill, flooding
-from tests.live.servers import Binary, Server, running, until
+from tests.live.servers import Binary, Server, available, running, until
+from tests.pairing import paired
 
 pytestmark = [pytest.mark.live]
 
@@ -55,7 +56,7 @@ def assert_names_nodes(*targets: Server) -> Diagnosis:
     return diagnosis
 
 
-@pytest.mark.parametrize("login", REPLICAS)
+@pytest.mark.parametrize(("login", "binary"), paired(REPLICAS, available()), ids=str)
 def test_a_refused_replica(primary: Server, tmp_path: Path, login: str) -> None:
     config = f"{LOGIN}replicaof 127.0.0.1 {primary.port}\n{REPLICAS[login]}"
     with running(primary.binary, tmp_path / "replica", config) as replica:
@@ -80,7 +81,7 @@ def test_a_replica_with_an_unknown_user_at_an_open_primary(binary: Binary, tmp_p
             diagnosis.only("replication-auth")
 
 
-@pytest.mark.parametrize("login", ["none", "wrong"])
+@pytest.mark.parametrize(("login", "binary"), paired(["none", "wrong"], available()), ids=str)
 def test_an_application_beside_a_refused_replica(primary: Server, tmp_path: Path, login: str) -> None:
     def send(commands: str) -> None:
         with connections(primary, 1, commands) as (connection,):
@@ -109,7 +110,7 @@ def sentinels(stack: ExitStack, primary: Server, folder: Path, extra: str) -> li
     return [stack.enter_context(running(primary.binary, folder / n, config, sentinel=True)) for n in "abc"]
 
 
-@pytest.mark.parametrize("login", SENTINELS)
+@pytest.mark.parametrize(("login", "binary"), paired(SENTINELS, available()), ids=str)
 def test_refused_sentinels(primary: Server, tmp_path: Path, login: str) -> None:
     with ExitStack() as stack:
         refused = sentinels(stack, primary, tmp_path, SENTINELS[login])

@@ -40,6 +40,11 @@ MIN_ONE_REPLICA = "min-replicas-to-write 1\n"
 USERS = f"{NO_SYNC_DELAY}user default off\nuser ops on >{STRONG} ~* &* +@all\n"
 
 
+@pytest.fixture
+def binary() -> Binary:
+    return available()[-1]
+
+
 def test_fix_commands_log_in_as_the_user_that_the_check_used(binary: Binary, tmp_path: Path) -> None:
     """The replica logs in as another user, whose password was changed. Then the primary fails."""
     with running(binary, tmp_path / "a", f"{USERS}user copy on >{NEW_PASSWORD} +@all\n") as primary:

@@ -26,6 +26,11 @@ pytestmark = [pytest.mark.live]
 
 
 @pytest.fixture
+def binary() -> Binary:
+    return available()[-1]
+
+
+@pytest.fixture
 def cluster(binary: Binary, tmp_path: Path) -> Iterator[Fleet]:
     """A Cluster with keys and without persistence."""
     with fleet(binary, tmp_path, timeout=2000, extra='save ""\n') as cluster:

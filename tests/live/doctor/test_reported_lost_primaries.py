@@ -15,12 +15,17 @@ from tests.live.doctor.test_rules_outage import kill, role
 from tests.live.doctor.test_rules_resync import NO_SYNC_DELAY
 from tests.live.fleets import three_sentinels, wait_for_discovery
 from tests.live.netns import in_public_network, needs_network
-from tests.live.servers import Binary, Server, running, until
+from tests.live.servers import Binary, Server, available, running, until
 
 pytestmark = pytest.mark.live
 
 #: Repeat an aborted failover after seconds, not minutes.
 QUICK_RETRY = "sentinel failover-timeout shop 3000\n"
+
+
+@pytest.fixture
+def binary() -> Binary:
+    return available()[0]
 
 
 def write(primary: Server, *replicas: Server, key: str = "k", password: str | None = None) -> None:

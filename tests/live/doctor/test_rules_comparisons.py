@@ -11,10 +11,15 @@ from tests.live.doctor.diagnosis import doctor, meanwhile
 from tests.live.doctor.fixes import run_fix
 from tests.live.doctor.workloads import connections, fill, repeating
 from tests.live.growth.test_to_cluster import deployed
-from tests.live.servers import running, until
+from tests.live.servers import available, running, until
 from tests.live.site import Site
 
 pytestmark = pytest.mark.live
+
+
+@pytest.fixture
+def binary():
+    return available()[-1]
 
 
 @pytest.fixture

@@ -14,9 +14,14 @@ from tests.live.deployments import REMOTE_ACCESS, clustered, linked, one_sentine
 from tests.live.doctor.diagnosis import doctor, meanwhile
 from tests.live.doctor.fixes import run_fix
 from tests.live.netns import PUBLIC, in_public_network, needs_network
-from tests.live.servers import Binary, Server, free_port, running, until
+from tests.live.servers import Binary, Server, available, free_port, running, until
 
 pytestmark = pytest.mark.live
+
+
+@pytest.fixture
+def binary() -> Binary:
+    return available()[-1]
 
 
 def test_replica_that_announces_loopback_is_an_error(binary: Binary, tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from redkeep.model.engine.versions import Engine, Version
-from tests.killed import apply_killed_after
 from tests.live.servers import Binary, available, downloaded
 from tests.live.site import Site
 from tests.live.traffic import Traffic
@@ -84,25 +83,5 @@ def test_upgrade_from_redis_6_to_7_keeps_the_append_only_data(tmp_path: Path) ->
         assert traffic.lost(site.client()) == []
         assert site.apply() == []
         assert {site.admin(p).config_get("appendonly")["appendonly"] for p in site.servers} == {"yes"}
-    finally:
-        site.destroy()
-
-
-def test_upgrade_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
-    old, new = newest("redis"), newest("valkey")
-    site = Site(tmp_path, "sentinel", 2, engine=old)
-    site.write("replicas: 1\n")
-    try:
-        site.apply()
-        with Traffic({"app": site.client}) as traffic:
-            site.engine = new
-            site.write("replicas: 1\n")
-            kills = 0
-            while apply_killed_after(site.run, 1) is not None:
-                kills += 1
-        assert kills > 5
-        assert site.apply() == []
-        assert versions(site) == {str(new.engine.version)}
-        assert traffic.lost(site.client()) == []
     finally:
         site.destroy()

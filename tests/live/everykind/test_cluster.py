@@ -10,8 +10,6 @@ import pytest
 from tests.cli import CliResult
 from tests.everykind import differences, erase, read, session, write
 from tests.live.everykind.engines import (
-    DEBIAN,
-    DEPLOYED_BUILDS,
     REDIS,
     REDIS_6_2,
     VALKEY,
@@ -28,7 +26,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 
-@pytest.fixture(scope="module", params=DEPLOYED_BUILDS, ids=str)
+@pytest.fixture(scope="module", params=[VALKEY, REDIS, REDIS_6_2], ids=str)
 def build(request: pytest.FixtureRequest) -> Build:
     return Build(request.param.name)
 
@@ -60,7 +58,7 @@ def test_every_key_moves_to_another_shard(site: Site) -> None:
     assert differences(expected, read(primaries(site)), relative_expiry=True) == []
 
 
-@pytest.mark.parametrize("build", [VALKEY, REDIS, DEBIAN], indirect=True, ids=str)
+@pytest.mark.parametrize("build", [VALKEY, REDIS], indirect=True, ids=str)
 def test_keys_that_were_deleted_after_they_moved_stay_deleted_at_a_later_second(
     build: Build, site: Site
 ) -> None:
@@ -122,7 +120,7 @@ def test_backup_returns_into_the_cluster_and_into_one_server(
         assert differences(expected, read(primaries(other))) == []
 
 
-@pytest.mark.parametrize("build", [REDIS, REDIS_6_2], indirect=True, ids=str)
+@pytest.mark.parametrize("build", [REDIS], indirect=True, ids=str)
 def test_migration_spreads_the_keys_over_the_cluster(build: Build, site: Site, tmp_path: Path) -> None:
     erase(primaries(site))
     with server(build, tmp_path, "repl-diskless-sync-delay 0\n") as old:

@@ -13,14 +13,14 @@ from redkeep.migrate.copy.mirror import open_mirror
 from redkeep.model.events import ignore
 from redkeep.model.typed.targets import Access
 from tests.everykind import command_table, commands, differences, read, session
-from tests.live.everykind.engines import BUILDS, Build, server
+from tests.live.everykind.engines import DEPLOYED_BUILDS, Build, server
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 NEED_A_FULL_PASS = {"FLUSHDB", "SWAPDB", "XSETID", "XCFGSET", "XIDMPRECORD", "ARSEEK"}
 
 
-@pytest.mark.parametrize("build", BUILDS, ids=str)
+@pytest.mark.parametrize("build", DEPLOYED_BUILDS, ids=str)
 async def test_every_write_command_is_followed(build: Build, tmp_path: Path) -> None:
     with server(build, tmp_path / "old") as old, server(build, tmp_path / "new") as new, session(old) as call:
         connect = [partial(primaries_at_url, f"127.0.0.1:{side.ports[0]}", Access()) for side in (old, new)]

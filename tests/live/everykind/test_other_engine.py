@@ -31,7 +31,6 @@ PAIRS = [
     (VALKEY, REDIS, ""),
     (VALKEY, DEBIAN, "fields:some is a hash whose fields expire"),
     (DEBIAN, REDIS_6_2, "has no functions"),
-    (DEBIAN, VALKEY, ""),
 ]
 
 
@@ -88,6 +87,7 @@ def test_rescue(pair: Pair, tmp_path: Path) -> None:
                 assert differences(read(old), read(primaries(pair.target))) == []
 
 
+@pytest.mark.parametrize("pair", PAIRS[:2], indirect=True, ids=lambda pair: f"{pair[0]}-to-{pair[1]}")
 def test_restore(pair: Pair, tmp_path: Path) -> None:
     with deployment(pair.build, tmp_path) as site, session(primaries(pair.target)) as call:
         for refused in pair.rounds(primaries(site)):

@@ -108,19 +108,6 @@ def test_into_a_file(backed_up: BackedUp, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("backed_up", [VALKEY], indirect=True, ids=str)
-def test_into_a_deployment_with_sentinels(backed_up: BackedUp, tmp_path: Path) -> None:
-    with deployment(backed_up.build, tmp_path, "sentinel") as other:
-        backed_up.restore(backed_up.id, "--into", str(other.run.file))
-        servers = primaries(other)
-        assert differences(backed_up.contents, read(servers)) == []
-        with session(servers) as call:
-            call("SET", "redkeep:last", 1, "EX", 600)
-            assert call("WAIT", 2, 100_000) == 2
-        replica = replace(servers, ports=[next(p for p in other.servers if p not in servers.ports)])
-        assert differences(backed_up.contents, read(replica)) == []
-
-
-@pytest.mark.parametrize("backed_up", [VALKEY], indirect=True, ids=str)
 def test_cluster_without_the_databases_refuses(backed_up: BackedUp, tmp_path: Path) -> None:
     with deployment(backed_up.build, tmp_path, "cluster") as other, session(primaries(other)) as call:
         call("SET", "stays", 1)

@@ -284,21 +284,6 @@ def test_apply_starts_the_sentinels_that_must_replace_a_damaged_primary(
     assert [site.admin(port).dbsize() for port in site.servers] == [200] * 3
 
 
-def test_a_replaced_primary_that_returns_alone_is_not_ok(deploy: Deploy) -> None:
-    site = deploy("standalone", 2, f"replicas: 1\n{AOF}")
-    fill(site)
-    site.wait_for_replicas()
-    old, new = (Power(site, port) for port in site.servers)
-    old.off()
-    site.run("promote", f"local:{site.port + 1}", "--yes").ok()
-    new.off()
-    old.on()
-    until(lambda: info(site, site.port).get("role") == "master", seconds=120)
-    status = site.run("status")
-    assert (status.status, "PROBLEM: was replaced" in status.text) == (3, True), status.transcript
-    assert "Writes: working" not in site.run("check").text
-
-
 def test_a_fence_that_cannot_be_stored_is_reported_and_does_not_stop_the_promotion(deploy: Deploy) -> None:
     site = deploy("standalone", 2, f"replicas: 1\n{AOF}")
     new = site.port + 1

@@ -185,6 +185,7 @@ def test_former_address_does_not_make_the_new_primary_its_own_replica(tmp_path: 
         assert not any(list_it())
 
 
+@pytest.mark.parametrize("deployment", VARIANTS[:1], indirect=True)
 def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> None:
     first = deployment.primary()
     new = deployment.run("switchover", first, *YES, "--json").ok().json["to"]

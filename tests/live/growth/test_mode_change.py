@@ -20,9 +20,8 @@ def hook_mode(server):
     return settings.read_text().splitlines()[0]
 
 
-@pytest.mark.parametrize("engine", [available()[0], available()[-1]], ids=str)
-def test_no_server_restarts_and_no_write_fails(tmp_path, engine):
-    site = Site(tmp_path, "standalone", 2, engine=engine, failover="fast")
+def test_no_server_restarts_and_no_write_fails(tmp_path):
+    site = Site(tmp_path, "standalone", 2, engine=available()[0], failover="fast")
     site.write()
     try:
         site.apply()

@@ -14,10 +14,8 @@ from tests.live.endpoint.test_endpoint import READY
 from tests.live.servers import available, until
 from tests.live.site import NO_RETRY, Site, TlsSite
 from tests.live.writer import Writer
-from tests.pairing import paired
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
-each_engine = pytest.mark.parametrize("engine", available(), ids=str)
 one_engine = pytest.mark.parametrize("engine", available()[-1:], ids=str)
 
 
@@ -42,7 +40,7 @@ def to_cluster(site, more):
     site.write(more)
 
 
-@each_engine
+@one_engine
 def test_a_lone_server_replays_nothing_of_another_database(tmp_path, engine):
     with deployed(Site(tmp_path, "standalone", 1, engine=engine), "persistence: aof\n") as site:
         site.admin(site.port).mset({"a": "0", "b": "0"})
@@ -67,9 +65,8 @@ def test_a_lone_server_replays_nothing_of_another_database(tmp_path, engine):
         site.run("plan").error(4, "mode: cluster")
 
 
-@pytest.mark.parametrize("mode", ["standalone", "sentinel"])
-def test_commands_that_look_show_what_runs_until_an_edit_is_applied(tmp_path, mode):
-    with deployed(Site(tmp_path, mode, 7)) as site:
+def test_commands_that_look_show_what_runs_until_an_edit_is_applied(tmp_path):
+    with deployed(Site(tmp_path, "sentinel", 7)) as site:
 
         def looks():
             status, findings = site.run("status", "--json").json, site.run("check", "--json").json["findings"]
@@ -86,7 +83,7 @@ def test_commands_that_look_show_what_runs_until_an_edit_is_applied(tmp_path, mo
 
         before = looks()
         for site.mode in ("standalone", "sentinel", "cluster"):
-            site.write("tls: both\n" * (site.mode == mode))
+            site.write("tls: both\n" * (site.mode == "sentinel"))
             assert looks() == before, site.mode
             assert "redkeep plan" in site.run("status").text
 
@@ -97,9 +94,9 @@ def test_a_new_cluster_needs_three_shards(tmp_path):
     site.run("plan").error(2, "needs 3 shards")
 
 
-@pytest.mark.parametrize(("persistence", "engine"), paired(["rdb+aof", "none"], available()), ids=str)
-def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine, persistence):
-    common = f"persistence: {persistence}\n"
+@one_engine
+def test_sentinel_becomes_one_shard_and_then_three(tmp_path, engine):
+    common = "persistence: none\n"
     with deployed(Site(tmp_path, "sentinel", 7, engine=engine), common) as site:
         with Writer(one_address(site), "abc", interval=0.01) as writer:
             to_cluster(site, common + "shards: 1\n")

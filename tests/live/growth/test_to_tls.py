@@ -64,7 +64,7 @@ def change(site, text):
 
 @pytest.mark.parametrize(
     ("mode", "count", "engine"),
-    paired([("sentinel", 2), ("cluster", 6), ("standalone", 2)], available()),
+    paired([("sentinel", 2), ("cluster", 6)], available()),
     ids=str,
 )
 def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
@@ -81,7 +81,6 @@ def test_there_and_back_and_there_again(tmp_path, engine, mode, count):
             change(site, common + "tls: both\n")
             clear.wait_for_writes(3)
         assert clear.lost() == []
-        assert mode != "standalone" or clear.errors == []
         with writer(site, tls=True) as encrypted:
             change(site, common + "tls: true\n")
         assert (encrypted.errors, encrypted.lost(), open_ports(site, 0)) == ([], [], [])

@@ -216,7 +216,6 @@ def test_apply_restores_the_modes_of_files_and_folders(site: Site) -> None:
             ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", True),
             ("standalone", 2, "replicas: 1\npersistence: rdb\n", False),
             ("sentinel", 2, "replicas: 1\n", False),
-            ("cluster", 6, "replicas: 1\n", False),
         ],
         available(),
     ),

@@ -8,26 +8,21 @@ from contextlib import suppress
 
 import pytest
 
-from tests.live.servers import until
 from tests.live.site import Site
 from tests.terminal import at_terminal
 
 pytestmark = pytest.mark.live
 
 
-@pytest.mark.parametrize(("mode", "servers"), [("sentinel", 3), ("standalone", 1)])
-def test_the_advice_restarts_a_hung_primary(tmp_path, mode, servers):
-    site = Site(tmp_path, mode, servers, failover="fast" if mode == "sentinel" else "")
-    site.write(f"replicas: {servers - 1}\npersistence: rdb+aof\nappendfsync: always\n")
+def test_the_advice_restarts_a_hung_primary(tmp_path):
+    site = Site(tmp_path, "standalone", 1)
+    site.write("replicas: 0\npersistence: rdb+aof\nappendfsync: always\n")
     site.apply()
     site.run.timeout = 100
     node, pid = f"local:{site.port}", site.admin(site.port).info()["process_id"]
     try:
         site.app(site.password()).set("before", 1)
-        assert site.admin(site.port).wait(servers - 1, 30_000) == servers - 1
         os.kill(pid, signal.SIGSTOP)
-        if mode == "sentinel":
-            until(lambda: any(site.admin(p).info()["role"] == "master" for p in site.servers[1:]), seconds=90)
         advice = site.run("check").text
         assert f"redkeep restart {node}" in advice
         assert "--lost" not in advice

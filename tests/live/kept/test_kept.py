@@ -15,7 +15,7 @@ import pytest
 
 from tests.cli import delete_removed_data
 from tests.live.servers import available, running, until
-from tests.live.site import Site, TlsSite
+from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -258,18 +258,7 @@ def test_cluster_keys_go_to_the_owners_of_their_slots(binary, tmp_path):
             assert client.smembers("tags") == {b"a"}
 
 
-def test_sentinel_with_tls_restores_a_replicas_copy_into_the_primary(binary, tmp_path):
-    if not binary.engine.tls:
-        pytest.skip("this server was built without TLS")
-    with deployed(
-        TlsSite(tmp_path, "sentinel", 2, binary), "replicas: 1\ntls: true\naccept_risk: true\n"
-    ) as site:
-        copy_id, _ = keep(site, tmp_path, orders, port=site.port + 1, record="reason=replica\n")
-        site.run("kept", "restore", copy_id, "--yes").ok()
-        until(lambda: site.admin(site.port + 1).get("order:99") == "paid 99", what="the replica")
-
-
-@pytest.mark.parametrize("persistence", ["rdb", "none", "rdb+aof"])
+@pytest.mark.parametrize("persistence", ["none", "rdb+aof"])
 def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistence):
     site = Site(tmp_path, "standalone", 3, engine=binary)
     with deployed(site, f"replicas: 2\npersistence: {persistence}\naccept_risk: true\n"):

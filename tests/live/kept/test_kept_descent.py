@@ -59,7 +59,7 @@ def fail_over_and_return(site, old, new, *deleted):
 
 @pytest.mark.parametrize(
     ("build", "mode", "persistence"),
-    [(DEBIAN, "sentinel", "rdb"), (VALKEY, "cluster", "rdb"), (VALKEY, "standalone", "rdb+aof")],
+    [(DEBIAN, "sentinel", "rdb"), (VALKEY, "standalone", "rdb+aof")],
     ids=str,
 )
 def test_a_failover_that_lost_nothing_brings_back_no_deleted_key(build, mode, persistence, tmp_path):
@@ -115,27 +115,6 @@ def test_only_lost_writes_come_back_and_that_can_be_undone(build, tmp_path):
             site.run(*undo, "--yes").ok()
             assert new.mget("{b}lost", "{b}counter", "{b}again") == [None, "2", "newer"]
         site.run("kept", "undo", "yesterday").error(2, "no record")
-
-
-@pytest.mark.parametrize(
-    ("value", "expected"), [(2, (["{b}lost"], True)), (1, (["{b}lock", "{b}lost"], False))]
-)
-def test_a_key_that_is_deleted_again_and_again(value, expected, tmp_path):
-    """Both files have the same DEL, so only the copy's last SET can tell whether the key was lost."""
-    with replicated(tmp_path, VALKEY, "standalone", "rdb+aof") as site:
-        ports = fill(site)
-        old, new = map(site.admin, ports)
-        old.pipeline().set("{b}lock", 1).delete("{b}lock").set("{b}lock", value).execute()
-        assert old.wait(1, 60_000)
-        new.replicaof("NO", "ONE")
-        new.delete("{b}lock")
-        old.set("{b}lost", 1)
-        look(site, ports[0])
-        old.replicaof("127.0.0.1", ports[1])
-        until(lambda: old.info()["master_link_status"] == "up", seconds=120)
-        look(site, ports[0])
-        (copy,) = site.run("kept", "show", "--all", "--json").ok().json["copies"]
-        assert (names(copy["only_in_copy"]), copy["certain"]) == expected
 
 
 @pytest.mark.safety

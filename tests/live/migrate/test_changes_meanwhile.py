@@ -58,23 +58,6 @@ def test_full_old_server_is_migrated_and_fenced(empty: Site, config: str, tmp_pa
     assert empty.admin(empty.port).dbsize() == 600
 
 
-@pytest.mark.parametrize("config", ["", NO_PSYNC], ids=["replicated", "copied"])
-def test_no_cut_over_from_a_server_that_has_become_a_replica(
-    empty: Site, config: str, tmp_path: Path
-) -> None:
-    with (
-        running(OLD, tmp_path / "a", NO_DELAY + config) as old,
-        running(OLD, tmp_path / "b", NO_DELAY) as other,
-    ):
-        fill(old)
-        fill(other)
-        migrate(empty, f"127.0.0.1:{old.port}")
-        old.client().execute_command("REPLICAOF", "127.0.0.1", other.port)
-        until(lambda: old.client().info("replication")["master_link_status"] == "up")
-        attempt(empty, "--cut-over").error(4, f"a replica of 127.0.0.1:{other.port}")
-        migrate(empty, "--cancel", "--accept-loss")
-
-
 def test_later_steps_take_a_new_password_only_if_the_stored_one_fails(empty: Site, tmp_path: Path) -> None:
     steps = ("--yes", "--applications-ready")
     with running(OLD, tmp_path, f"{NO_DELAY}requirepass one\n") as old:

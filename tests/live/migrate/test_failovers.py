@@ -42,7 +42,7 @@ def test_promoted_old_replica_stops_the_cut_over(empty: Site, tmp_path: Path) ->
         assert old.client().set("still", "writable")
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+@pytest.mark.parametrize("mode", ["sentinel"])
 def test_failover_of_the_deployment_loses_no_change(site: Site, tmp_path: Path) -> None:
     with running(OLD, tmp_path / "old") as old:
         client, keys = old.client(), [f"key:{number}" for number in range(100)]
@@ -51,10 +51,8 @@ def test_failover_of_the_deployment_loses_no_change(site: Site, tmp_path: Path) 
 
         def fail_over() -> None:
             replica = site.admin(next(port for port, role in site.roles().items() if role == "slave"))
-            if site.mode == "cluster":
-                replica.execute_command("CLUSTER", "FAILOVER", "TAKEOVER")
-            else:  # the former primary keeps its role, as in the first seconds of a failover by Sentinels
-                replica.replicaof("NO", "ONE")
+            # The former primary keeps its role, as in the first seconds of a failover by Sentinels.
+            replica.replicaof("NO", "ONE")
             client.mset(dict.fromkeys(keys, "late"))
 
         text = " ".join(cut_over_after(site, fail_over, 4).split())

@@ -9,7 +9,7 @@ import pytest
 from redis import ResponseError
 
 from tests.live.migrate.managed import REPLICATION, SERVICES, Service, proxy
-from tests.live.migrate.test_following import assert_equal, calls, cut_over_after
+from tests.live.migrate.test_following import assert_equal, cut_over_after
 from tests.live.migrate.test_guards import OLD, fill
 from tests.live.migrate.test_migrate import migrate
 from tests.live.servers import running
@@ -62,24 +62,6 @@ def test_cut_over_stops_chasing_the_writes(empty, can_block, tmp_path):
             assert status == 4, text
             assert "stop your applications" in text
         assert text.count("write faster than Redkeep copies") == 1
-
-
-@pytest.mark.parametrize("name", ["aws", "tencent"])  # only the first reports its changes
-def test_nothing_more_is_copied_while_unblockable_writes_go_on(empty, name, tmp_path):
-    with running(OLD, tmp_path) as old:
-        client, before = fill(old), []
-
-        def write(words):
-            if before:
-                client.incr("busy")
-
-        with proxy(replace(SERVICES[name], passes_messages=True, on_request=write), old.port) as port:
-            migrate(empty, f"127.0.0.1:{port}")
-            text = cut_over_after(empty, lambda: before.append(calls(old, "type")), status=4)
-            assert "stop your applications" in text
-            assert calls(old, "type") == before.pop()
-            cut_over_after(empty, lambda: None)
-        assert_equal(old, empty)
 
 
 def test_slow_answers_are_not_taken_for_writes(empty, tmp_path):

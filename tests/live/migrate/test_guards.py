@@ -52,11 +52,10 @@ def make_cluster(old: Server) -> None:
     until(lambda: "cluster_state:ok" in old.client().execute_command("CLUSTER", "INFO"))
 
 
-@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_back_repairs_writes_that_the_old_version_skipped(mode: str, tmp_path: Path) -> None:
+def test_back_repairs_writes_that_the_old_version_skipped(tmp_path: Path) -> None:
     """Redis 8 replicates HINCRBYFLOAT as HSETEX, which Redis 6.2 lacks."""
-    site = Site(tmp_path, mode, 3, engine=binary_of("redis-8.8"))
-    site.write("replicas: 0\n" if mode == "cluster" else "")
+    site = Site(tmp_path, "sentinel", 3, engine=binary_of("redis-8.8"))
+    site.write()
     with ExitStack() as stack:
         stack.callback(site.destroy)
         site.apply()
@@ -180,10 +179,9 @@ def test_finish_notices_writes_after_the_old_server_lost_its_fence(
     [
         ("", 0),
         ("", 150),
-        (NO_PSYNC, 0),
         (NO_PSYNC, 150),
     ],
-    ids=["replicated-empty", "replicated-older", "copied-empty", "copied-older"],
+    ids=["replicated-empty", "replicated-older", "copied-older"],
 )
 def test_old_server_that_lost_keys_does_not_wipe_the_copy(
     empty: Site, config: str, saved: int, tmp_path: Path

@@ -158,11 +158,10 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
     assert migrate(site, "--back")["phase"] == "back"
 
 
-@pytest.mark.parametrize("host_died", [False, True])
 @pytest.mark.usefixtures("following")
 @with_several_servers
-def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
-    """With ``host_died``, the cut-over script on the host is killed too."""
+def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server) -> None:
+    """The cut-over script on the host is killed too."""
     stored = StoredRequests(site.admin(site.port))
     with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
         for option in ("--cut-over", "--back"):
@@ -170,11 +169,10 @@ def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Serve
             with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
                 until(lambda: stored.requests["migrate"]["phase"] != "following", seconds=30)
                 process.kill()
-            if host_died:
-                for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
-                    with suppress(OSError):
-                        if f"{site.name}/bin/cutover" in cmdline.read_text():
-                            os.kill(int(cmdline.parent.name), signal.SIGKILL)
+            for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
+                with suppress(OSError):
+                    if f"{site.name}/bin/cutover" in cmdline.read_text():
+                        os.kill(int(cmdline.parent.name), signal.SIGKILL)
             migrate(site, option)
             assert role_of(old) == ("slave" if option == "--cut-over" else "master")
             writer.wait_for_writes(50)

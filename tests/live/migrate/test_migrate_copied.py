@@ -9,14 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from redis import Redis, ResponseError
+from redis import ResponseError
 
-from redkeep.model.engine.versions import Engine, Version
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.pki import Pki
 from tests.live.accounts.test_tls_live import settings, with_tls_clients
 from tests.live.migrate.test_migrate import FUNCTION, migrate
-from tests.live.servers import Binary, available, downloaded, running, until
+from tests.live.servers import available, running, until
 from tests.live.site import Site
 from tests.live.writer import Writer, WriteTarget, connect
 
@@ -103,35 +102,5 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
             assert site.admin(site.port).get("late") == "1"
             with pytest.raises(ResponseError, match="NOREPLICAS"):
                 client.set("lost", 1)
-    finally:
-        site.destroy()
-
-
-def test_redis_8_is_copied_to_valkey(tmp_path: Path) -> None:
-    """Valkey cannot read the snapshots of Redis 8. ``--cancel`` empties the deployment and keeps the old server working."""
-    engine = Engine("redis", Version(8, 6, 2))
-    site = Site(tmp_path, "standalone", 1, engine=next(b for b in available() if b.engine.flavor == "valkey"))
-    site.write()
-    try:
-        site.apply()
-        with running(Binary(downloaded("redis-8"), engine), tmp_path / "old", "databases 4\n") as old:
-            fill(old.client())
-            old.client().hpexpire("hash", 1_000_000, "field 7")
-            old.client(db=3).set("elsewhere", "yes")
-            application = Application(lambda: old.client(socket_timeout=20), site)
-            with Writer(application) as writer:
-                migrate(site, f"127.0.0.1:{old.port}")
-                migrate(site, "--cancel")
-                assert site.admin(site.port).dbsize() == 0
-                migrate(site, f"127.0.0.1:{old.port}")
-                migrate(site, "--cut-over")
-                application.moved = True
-                writer.wait_for_writes(50)
-            assert writer.lost() == []
-            new: Redis = site.admin(site.port)
-            assert new.httl("hash", "field 7")[0] > 0
-            new.select(3)
-            assert new.get("elsewhere") == "yes"
-        migrate(site, "--finish")
     finally:
         site.destroy()

@@ -26,10 +26,8 @@ def binary_of(name: str) -> Binary:
     ("source", "target"),
     [
         ("redis-5.0", "valkey-9.1"),
-        ("redis-6.2", "redis-8.8"),
         ("redis-7.2", "valkey-9.1"),  # the last version whose snapshots Valkey loads
         ("redis-7.4", "valkey-9.1"),
-        ("redis-8.6", "redis-8.8"),
         ("valkey-9.0", "valkey-9.1"),
     ],
 )

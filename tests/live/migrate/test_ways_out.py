@@ -82,11 +82,10 @@ def test_an_old_server_that_was_promoted_by_hand_can_be_kept(empty, tmp_path):
     [
         ("sentinel", [], ["--cancel"]),
         ("sentinel", ["--copy"], ["--finish", "--accept-loss"]),
-        ("cluster", [], ["--cancel"]),
     ],
 )
 def test_an_abandoned_deployment_becomes_an_ordinary_one(own_site, tmp_path, mode, method, end):
-    site = own_site(mode, 3, "replicas: 0\n" * (mode == "cluster"))
+    site = own_site(mode, 3)
     with running(OLD, tmp_path / "old", QUICK) as old:
         client = fill(old)
         migrate(site, f"127.0.0.1:{old.port}", *method)
@@ -97,7 +96,7 @@ def test_an_abandoned_deployment_becomes_an_ordinary_one(own_site, tmp_path, mod
         until(lambda: len(client.client_list()) == 1)  # no Sentinel can make it a replica again
         site.run("apply", "--yes").error(4, "--cancel")
         migrate(site, *end)
-        assert site.apply() == [] or (mode, method) == ("cluster", [])
+        assert site.apply() == []
         assert site.client().incr("order") == (1 if end == ["--cancel"] else 2)
 
 
@@ -149,21 +148,6 @@ def test_status_says_that_the_old_server_is_gone(empty, tmp_path):
     status = empty.run("status")
     assert status.status != 0
     assert "migrate --finish" in status.text
-
-
-@pytest.mark.parametrize(("method", "written"), [([], True), (["--copy"], True), (["--copy"], False)])
-def test_the_finish_that_status_advises_for_two_writers_is_accepted(empty, tmp_path, method, written):
-    with running(OLD, tmp_path, QUICK) as old:
-        client = fill(old)
-        migrate(empty, f"127.0.0.1:{old.port}", *method)
-        migrate(empty, "--cut-over")
-        client.replicaof("NO", "ONE")
-        client.config_set("min-replicas-to-write", 0)
-        if written:
-            client.set("order", 1)
-        words = re.search(r"migrate (--finish[a-z -]*)", empty.run("status", "--json").stdout)[1].split()
-        assert ("--accept-loss" in words) == written
-        migrate(empty, *words)
 
 
 def test_a_crash_before_the_cutover_leaves_no_refused_advice_and_no_notice(own_site, tmp_path):

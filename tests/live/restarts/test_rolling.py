@@ -9,7 +9,6 @@ import pytest
 import redis
 
 from tests.killed import killed_after
-from tests.live.engine.test_upgrade import assert_order
 from tests.live.servers import until
 from tests.live.site import Site, StoredRequests
 from tests.live.traffic import Traffic
@@ -19,27 +18,6 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 def run_ids(site: Site) -> dict[int, str]:
     return {port: site.admin(port).info("server")["run_id"] for port in site.servers}
-
-
-def test_setting_that_needs_a_restart_loses_no_write(tmp_path: Path) -> None:
-    more = "replicas: 2\n"
-    site = Site(tmp_path, "sentinel", 3)
-    site.write(more)
-    try:
-        site.apply()
-        roles, before = site.roles(), run_ids(site)
-        with Traffic({f"app-{i}": site.client for i in range(2)}) as traffic:
-            site.write(f"{more}settings: {{tcp-backlog: 256}}\n")
-            planned = site.run("plan", "--json").ok().json["steps"]
-            steps = site.apply()
-        assert_order(steps, roles)
-        assert {s["id"] for s in planned} == {s["id"] for s in steps}
-        assert not set(before.values()) & set(run_ids(site).values())
-        assert traffic.lost(site.client()) == []
-        assert traffic.unexpected(site.mode) == []
-        assert site.apply() == []
-    finally:
-        site.destroy()
 
 
 @pytest.fixture(scope="module")

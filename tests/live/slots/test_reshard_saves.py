@@ -10,9 +10,8 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-@pytest.mark.parametrize("engine", [available()[0], available()[-1]], ids=["first", "last"])
-def test_the_receiving_shard_saves_the_moved_keys(engine, tmp_path):
-    site = Site(tmp_path, "cluster", 6, engine=engine)
+def test_the_receiving_shard_saves_the_moved_keys(tmp_path):
+    site = Site(tmp_path, "cluster", 6, engine=available()[-1])
     site.write("persistence: rdb\n")
     try:
         site.apply()

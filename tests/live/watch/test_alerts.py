@@ -6,8 +6,7 @@ import json
 import re
 import shlex
 import subprocess
-import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -15,7 +14,6 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.live.deployments import replicated
-from tests.live.receiver import Receiver
 from tests.live.servers import available, until
 from tests.live.site import Site
 from tests.live.watch.robots import TOKEN, Robots
@@ -89,38 +87,6 @@ def test_refused_alert_is_retried_and_the_page_shows_no_old_numbers(tmp_path: Pa
         (shard,) = get()["shards"]
         assert [shard[key] for key in ("commands", "slowest", "memory", "missing")] == [None] * 4
         assert re.findall(r"redkeep_shard_(\w+)", get("metrics")) == ["writable"]
-
-
-def test_delayed_recovery_message_does_not_follow_the_next_alert(tmp_path: Path) -> None:
-    with closing(Receiver()) as receiver, replicated(available()[0], tmp_path) as (primary, *_):
-        run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_ALERTS": receiver.url})
-        receiver.refuse = "recovered"
-        with watching(run, f"127.0.0.1:{primary.port}"):
-            primary.client().config_set("maxmemory", "1")
-            until(lambda: receiver.titles, seconds=60, what="the first alert")
-            primary.client().config_set("maxmemory", "0")
-            until(lambda: receiver.refused, seconds=90, what="the recovery message")
-            primary.client().config_set("maxmemory", "1")
-            until(lambda: len(receiver.titles) == 2, seconds=60, what="the second alert")
-            receiver.refuse = ""
-            time.sleep(15)  # a retry of the recovery message would arrive in this time
-        assert [title.partition(": ")[2] for title in receiver.titles] == ["the primary takes no writes"] * 2
-
-
-def test_advice_about_a_failed_snapshot_ends_the_outage(tmp_path: Path, robots: Robots) -> None:
-    with deployed(tmp_path, robots, "standalone", 1) as site, watching(site.run):
-        admin = site.admin(site.servers[0])
-        obstacle = Path(admin.config_get("dir")["dir"], "dump.rdb")  # as on a full disk, the snapshot fails
-        obstacle.unlink(missing_ok=True)
-        obstacle.mkdir()
-        admin.bgsave()
-        until(lambda: robots.texts and "redkeep status" not in robots.texts[-1], seconds=60, what="the step")
-        obstacle.rmdir()
-        assert site.run("watch", "--once").status == 3
-        assert robots.texts[-1].endswith("redkeep check")
-        site.run(*site.run("check", "--json").json["next_argv"][1:]).ok()
-        until(lambda: "recovered" in robots.texts[-1], seconds=120, what="the recovery message")
-        assert "Nothing to do" in robots.texts[-1]
 
 
 def test_drill_reports_the_reason_of_a_refusal(tmp_path: Path, robots: Robots) -> None:

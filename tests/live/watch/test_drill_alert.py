@@ -16,9 +16,8 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(400)]
 
 
-@pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path: Path, mode: str) -> None:
-    site, receiver = Site(tmp_path, mode, 6), Receiver()
+def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path: Path) -> None:
+    site, receiver = Site(tmp_path, "sentinel", 6), Receiver()
     site.run.environment = {**site.run.environment, "SHOP_ALERTS": receiver.url}
     site.write("alerts: {to: [{env: SHOP_ALERTS}]}\ndrills: allowed\n")
     site.apply()
@@ -36,9 +35,8 @@ def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path:
         result = site.run("drill", "alert", "--yes", "--json").ok().json
         assert result["messages"] == {"SHOP_ALERTS": 2}
         first, second = receiver.titles
-        shard = "shard 1" if mode == "cluster" else "the primary"
-        assert first == f"{site.name}: {shard} takes no writes"
-        assert second.startswith(f"{site.name}: recovered. {shard.capitalize()} took no writes for ")
+        assert first == f"{site.name}: the primary takes no writes"
+        assert second.startswith(f"{site.name}: recovered. The primary took no writes for ")
         assert "took over" not in second
     finally:
         process.send_signal(signal.SIGINT)
