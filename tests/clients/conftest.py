@@ -18,7 +18,7 @@ from tests.clients.stage import Mode, Stage, staged, until
 
 
 # With package scope, pytest tests all faults on one deployment before it creates the next deployment.
-# test_readers.py takes the same libraries through the same faults with TLS and an account.
+# test_readers.py takes the same libraries through more faults, with TLS and an account.
 @pytest.fixture(scope="package", params=["cluster", "sentinel"])
 def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     with staged(cast(Mode, request.param), tmp_path_factory.mktemp(request.param)) as deployment:

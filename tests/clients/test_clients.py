@@ -1,6 +1,6 @@
 """Tests the settings that ``redkeep client`` prints, with real libraries and real failovers.
 
-Each library whose runtime is installed goes through three faults in each mode. For the longer comparison with the
+Each library whose runtime is installed loses a primary in each mode. For the longer comparison with the
 libraries' defaults, run ``python -m tests.clients.table --defaults``.
 """
 
@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import cast
 
 import pytest
 
 from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram, ClientProgram
 from redkeep.drill.clientwatch import RunningClient, now, run_client
-from tests.clients.stage import Fault, Stage, until
+from tests.clients.stage import Stage, until
 
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
@@ -32,12 +31,12 @@ class Recovery:
     problems: dict[str, str | None]
 
 
-@pytest.fixture(scope="module", params=["kill", "freeze", "switchover"])
-def recovery(request: pytest.FixtureRequest, stage: Stage, programs: list[RunningClient]) -> Recovery:
-    """Injects one fault while the programs of all libraries run."""
+@pytest.fixture(scope="module")
+def recovery(stage: Stage, programs: list[RunningClient]) -> Recovery:
+    """Kills a primary while the programs of all libraries run."""
     _wait_for_writes(programs, stage, now())
     fault_time = now()
-    with stage.fault(cast(Fault, request.param), stage.tags[0]):
+    with stage.fault("kill", stage.tags[0]):
         stuck = _wait_for_recovery(programs, stage, fault_time)
         return Recovery({p.name: _problem(p, stage, fault_time) if p in stuck else None for p in programs})
 

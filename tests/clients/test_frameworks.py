@@ -128,15 +128,18 @@ def running(project: Project, stage: Stage, folder: Path, *options: str) -> Iter
 @pytest.mark.parametrize(
     ("projects", "kind"),
     [
-        pytest.param(QUICK, "sentinel-tls", id="quick-sentinel-tls"),
+        # test_readers.py has most projects with TLS, and test_planned_changes.py has six with one address.
         pytest.param(QUICK, "sentinel-account", id="quick-sentinel-account"),
         pytest.param(QUICK, "cluster", id="quick-cluster"),
         pytest.param(QUICK, "standalone", id="quick-standalone"),
-        pytest.param(RARE, "sentinel-tls", id="rare-sentinel-tls"),
         pytest.param(RARE, "cluster", id="rare-cluster"),
-        pytest.param(RARE, "standalone-account", id="rare-standalone-account"),
+        pytest.param(
+            tuple(p for p in RARE if p.name in ("predis", "redis-rs")),
+            "standalone-account",
+            id="rare-standalone-account",
+        ),
         pytest.param(SPRING, "sentinel-tls", id="spring-sentinel-tls"),
-        pytest.param(SPRING, "standalone", id="spring-standalone"),
+        pytest.param(SPRING[:1], "standalone", id="spring-standalone"),
     ],
 )
 def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:

@@ -16,7 +16,6 @@ import pytest
 
 from tests.lab import why_unavailable
 from tests.lab.machines import cgroups
-from tests.pairing import paired
 
 from .catalogue import KINDS, in_lab, is_poor
 from .computer import ROOT
@@ -31,13 +30,17 @@ HELD_ELSEWHERE = {
     "all-hosts-reboot": "lab/restarts/test_all_hosts_reboot.py",
     "endpoint": "live/endpoint/test_endpoint.py",
     "migration-without-a-folder-cluster": "live/migrate/test_failovers.py",
+    "migration-without-a-folder-sentinel": "live/migrate/test_lost_folders.py",
     "migration-without-a-folder-standalone": "live/migrate/test_failovers.py",
     "migration-without-its-operator": "live/migrate/test_following.py",
     "missing-append-only-file": "live/failover/test_recovery.py",
     "new-address-of-a-replica": "lab/doctor/test_advice_lab.py",
+    "only-accounts": "live/accounts/test_accounts.py",
     "poor-age-of-a-cut-off-replica": "lab/network/test_thin_links.py",
+    "poor-age-of-backed-up-writes": "live/backup/test_stored_age.py",
     "poor-shutdown-after-a-burst": "lab/network/test_thin_links.py",
     "ranges-with-a-wrong-clock": "lab/backup/test_backup_lab.py",
+    "restore-outlives-its-command": "lab/backup/test_restore_on_hosts.py",
     "seed-113": "it found no fault; seed-122 stands for the generated ones",
     "seed-52": "it found no fault; seed-122 stands for the generated ones",
     "stop-of-a-replaced-primary": "live/failover/test_switchover_faults.py",
@@ -195,28 +198,3 @@ def test_shrinking_leaves_the_steps_that_matter() -> None:
 def test_kept_history_has_known_steps(file: Path) -> None:
     for step in History.parse(file.read_text()).steps:
         assert set(step.options) == set(KINDS[step.name].choices), step
-
-
-#: All faults together take longer than the budget of a part of ``make test-all``.
-SHARES = 5
-
-
-@pytest.mark.live
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize(("share", "mode"), paired(range(SHARES), ["standalone", "sentinel", "cluster"]))
-def test_each_fault_has_one_first_advice(mode: str, share: int, tmp_path: Path) -> None:
-    setup = f"place=lab mode={mode} system=bookworm engine=redis-package hosts=3 clouds=1 clients=public failover=3000"
-    setup += (
-        " backup=scheduled tls=false"
-        + " replicas=2" * (mode == "standalone")
-        + " endpoint=yes" * (mode != "cluster")
-    )
-    start = History.parse(f"start {setup}\n")
-    faults = [
-        Step(kind.name, {option: values[0] for option, values in kind.choices.items()})
-        for kind in [kind for kind in KINDS.values() if kind.group == "fault"][share::SHARES]
-        if kind.fits(start.setup)
-    ]
-    steps = [step for fault in faults for step in (fault, Step("compare-advice"), Step("settle"))]
-    (file := tmp_path / f"advice-{mode}.history").write_text(str(History(start.setup, tuple(steps))))
-    test_kept_history(file, tmp_path)

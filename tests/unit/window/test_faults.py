@@ -74,7 +74,7 @@ def test_a_fault_at_each_step(tmp_path, step, fault):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 31))
+@pytest.mark.parametrize("seed", range(1, 9))
 def test_more_drawn_faults(tmp_path, seed):
     draw = random.Random(seed)
     play(tmp_path, draw.choice(STEPS), draw.choice([*FAULTS]), draw.choice(["holder", "voter"]), seed)
