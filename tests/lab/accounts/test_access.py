@@ -26,7 +26,7 @@ def test_yes_option_does_not_accept_clear_text_over_the_internet(
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write(f"mode: cluster\n{BUNDLED_ENGINE}\ntls: false\nclients: public\n")
-    assert "in clear text" in site.run("plan").ok().text.lower()
+    assert "others can read the data" in site.run("plan").ok().text
     result = site.run("apply", "--yes")
     what, _, hint = result.error(4)
     assert "not an interactive terminal" in what
