@@ -68,10 +68,10 @@ check: install
 	$(BIN)/lint-imports
 	$(BIN)/python .ci/shellcheck.py
 
-# The three tiers: tests/tiers.py. Many tests wait, so several files run at a time. Six workers leave two cores idle for
-# under 3 % of the time, so more would only slow each test down.
+# The three tiers: tests/tiers.py. Many tests wait, so several files run at a time. Five workers keep two cores busy. With more,
+# each test lasts longer, and so do its idle servers and writers, which use processor time.
 BEGAN := $(shell date +%s)
-TIER = $(BIN)/pytest -q -n 6 --dist loadfile --no-loadscope-reorder --durations=10 --began=$(BEGAN)
+TIER = $(BIN)/pytest -q -n 5 --dist loadfile --no-loadscope-reorder --durations=10 --began=$(BEGAN)
 
 # Downloads the bundled programs, and compiles the tests before several workers would. The workers report any error.
 prepare: install
@@ -94,7 +94,7 @@ LONG_OPTIONS = $(PART:%=--part=%) --hypothesis-profile=thorough
 test-all: install
 	@case '$(PART)' in '' | [1-9]/12 | 1[012]/12) ;; *) echo "PART must be one of 1/12 to 12/12" >&2; exit 1 ;; esac
 	@$(MAKE) --no-print-directory packages unit-newest UNIT_OPTIONS='$(LONG_OPTIONS)'
-	@$(BIN)/python -m tests.live.server_sources # beside six workers, compiling Redis 5 outlasts a test's time limit
+	@$(BIN)/python -m tests.live.server_sources # beside five workers, compiling Redis 5 outlasts a test's time limit
 	$(TIER) --tier=long $(LONG_OPTIONS) -p tests.progress --continue=build/test-all
 
 # The wheel as users get it, with the newest libraries that pyproject.toml allows: the tests of SSH, and a deployment.
