@@ -105,7 +105,7 @@ def test_todays_code_operates_a_released_deployment(
                 old.run("backup", "now", "--json").ok().json,
                 watch_for_a_moment(old.run),
             )
-        if (commit, mode) in ((FORMAT_0, "sentinel"), (FORMAT_1, "cluster")):  # as from another computer
+        if commit == FORMAT_1:  # as from another computer
             shutil.rmtree(tmp_path / ".redkeep")
             first_watch = 0.0
 
