@@ -34,7 +34,7 @@ def test_life_of_the_proxies(fresh_lab: LabFactory, tmp_path: Path) -> None:
     before = lab.exec("a21", own_haproxy).stdout
     text, proxies = f"{SENTINEL}\nauth: none", [HOST, "a21", "a12"]
     write_file(site, text, SERVERS, proxies)
-    assert "2 of the 3 Sentinels" in site.run("plan").ok().text
+    assert "2 of the 3 Sentinels" in site.run("plan", "--all").ok().text
     assert site.apply()["problems"] == []
     assert all(answers(site, host, None) for host in proxies)
     assert lab.exec("a21", own_haproxy).stdout == before
