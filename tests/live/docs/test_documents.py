@@ -13,9 +13,9 @@ from tests.live.site import Site
 pytestmark = pytest.mark.live
 
 PAGES = ("README.md", "docs/deploy.md", "docs/applications.md", "docs/check.md")
-#: These commands need a terminal or other servers. tests/lab/docs/test_first_day.py runs init,
-#: tests/live/releases/test_wheel.py runs demo.
-SKIPPED = re.compile(r"^init$|^demo$|\.sock$|203\.0\.113\.")
+#: These commands need a terminal, other servers or Docker. tests/lab/docs/test_first_day.py runs init,
+#: tests/live/releases/test_wheel.py runs demo, and tests/lab/workloads/readmeshop.py runs client compose.
+SKIPPED = re.compile(r"^init$|^demo$|^client compose$|\.sock$|203\.0\.113\.")
 
 
 def test_documented_commands_work_as_printed(root: Path, tmp_path: Path) -> None:
