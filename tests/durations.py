@@ -13,6 +13,8 @@ from statistics import fmean
 ROOT = Path(__file__).parent.parent
 #: Test function -> the mean seconds of its cases, beside the other workers of its tier.
 STORED = ROOT / "tests/durations.json"
+#: The surrounding folder counts as this many tests. Else one long story would stand for all its neighbours.
+_WEIGHT = 4
 
 
 def function_of(case):
@@ -20,23 +22,27 @@ def function_of(case):
 
 
 def _places(function):
-    """The function, its file, each folder around it, and at last an empty text."""
+    """Each folder around the function from the outside, and its file. The first is an empty text."""
     file = function.partition("::")[0]
-    return [function, file, *(folder.as_posix() for folder in Path(file).parents[:-1]), ""]
+    return ["", *(folder.as_posix() for folder in Path(file).parents[-2::-1]), file]
 
 
 class Estimates:
-    """A test that was never timed counts as the mean of its file, or else of the nearest folder that has times."""
+    """A test that was never timed counts as the mean of its file, drawn towards that of the folders around it."""
 
     def __init__(self, stored):
-        times = defaultdict(list)
+        self._stored, self._times = stored, defaultdict(list)
         for function, seconds in stored.items():
             for place in _places(function):
-                times[place].append(seconds)
-        self._means = {"": 1.0} | {place: fmean(seconds) for place, seconds in times.items()}
+                self._times[place].append(seconds)
 
     def seconds(self, case):
-        return next(self._means[place] for place in _places(function_of(case)) if place in self._means)
+        if (function := function_of(case)) in self._stored:
+            return self._stored[function]
+        estimate = 1.0
+        for times in (self._times[place] for place in _places(function)):
+            estimate = (sum(times) + _WEIGHT * estimate) / (len(times) + _WEIGHT)
+        return estimate
 
 
 @cache

@@ -71,19 +71,20 @@ def test_parts_have_equal_durations_and_not_equal_counts():
 
 
 @pytest.mark.parametrize(
-    ("case", "seconds"),
+    ("case", "least", "most"),
     [
-        ("tests/lab/x/test_a.py::test_slow[a/b::c]", 90),
-        ("tests/lab/x/test_a.py::test_new", 50),
-        ("tests/lab/x/test_new.py::test_new", 40),
-        ("tests/lab/new/test_new.py::test_new", 40),
-        ("tests/live/test_new.py::test_new", 2),
+        ("tests/lab/story/test_a.py::test_slow[a/b::c]", 500, 500),
+        ("tests/lab/story/test_a.py::test_new", 150, 250),
+        ("tests/lab/story/test_new.py::test_new", 100, 150),
+        ("tests/lab/new/test_new.py::test_new", 50, 60),
+        ("tests/live/test_new.py::test_new", 2, 3),
     ],
 )
-def test_a_test_without_a_time_counts_as_its_neighbours(case, seconds):
-    stored = {"tests/lab/x/test_a.py::test_slow": 90, "tests/lab/x/test_a.py::test_fast": 10}
-    stored |= {"tests/lab/x/test_b.py::test_b": 20, "tests/live/test_c.py::test_c": 2}
-    assert durations.Estimates(stored).seconds(case) == seconds
+def test_a_test_without_a_time_counts_as_its_neighbours(case, least, most):
+    stored = {"tests/lab/story/test_a.py::test_slow": 500}
+    stored |= {f"tests/lab/usual/test_b.py::test_{number}": 50 for number in range(100)}
+    stored |= {f"tests/live/test_c.py::test_{number}": 2 for number in range(200)}
+    assert least <= durations.Estimates(stored).seconds(case) <= most
 
 
 def test_stored_times_are_the_newest_of_tests_that_exist_and_have_not_failed(tmp_path):
