@@ -108,17 +108,24 @@ def _of_shard(checkup: Checkup, nodes: Sequence[Node], names: set[str]) -> Itera
     # Sentinels announce a primary after they have promoted it. ``redkeep promote`` tells them first.
     announced_first: set[LogEvent] = set()
     last_switch = ""
+    # Without a majority, it stops the remaining Sentinels to edit their files. Then only those that return log a switch.
+    stops = [e.time for node, _ in checkup.sentinels for e in by_node[node.name] if e.kind == "stopped"]
+    written: set[LogEvent] = set()
+    is_unreported = False
     for event in events:
         apart = (event.time - signs[-1].time).total_seconds() if signs else float("inf")
         if event.kind == "switched":
             # A Sentinel whose host was off reports the same switch when it is back.
-            if apart > _ELECTION_S and event.text != last_switch:
+            if apart > _ELECTION_S and event.text != last_switch and not is_unreported:
                 signs.append(event._replace(subject=""))
-            last_switch = event.text
+            last_switch, is_unreported = event.text, False
         elif event.kind == ("promoted" if names else "elected"):
             if apart <= _ELECTION_S and signs[-1].kind == "switched":  # two reports of one failover
                 signs.pop()
                 announced_first.add(event)
+            elif any(0 <= (event.time - stop).total_seconds() <= _ELECTION_S for stop in stops):
+                written.add(event)
+            is_unreported = event in written
             signs.append(event)
     if not signs and primary and (time := _derived_time(checkup, primary, names, detection_s)):
         signs.append(LogEvent(time, primary.name, ""))
@@ -127,7 +134,7 @@ def _of_shard(checkup: Checkup, nodes: Sequence[Node], names: set[str]) -> Itera
         earlier = [e for e in events if index == 0 or e.time > signs[index - 1].time]
         planned, cause = _explanation(checkup, sign, promoted, earlier, detection_s)
         agreed = any(e.kind == "agreed" and e.time <= sign.time for e in earlier)
-        manual = sign in announced_first and not agreed
+        manual = (sign in announced_first or (sign in written and planned is False)) and not agreed
         yield Failover(sign.time, promoted, tuple(nodes), planned, cause, bool(sign.kind), manual)
 
 
