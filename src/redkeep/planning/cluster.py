@@ -95,6 +95,16 @@ def is_met(entry: ClusterNode | None, own: ClusterNode) -> bool:
     return own.address.host in ("", entry.address.host)
 
 
+def have_met(listings: Collection[Collection[ClusterNode]], *, with_client_addresses: bool) -> bool:
+    """Whether the nodes that gave these replies to CLUSTER NODES list each other, and will go on doing so."""
+    entries = [{n.id: n for n in listing} for listing in listings]
+    lines = [n for listing in listings for n in listing]
+    # A second handshake of two nodes can make Valkey forget an address for clients until the next ping.
+    if with_client_addresses and any("handshake" in n.flags for n in lines):
+        return False
+    return all(is_met(each.get(own.id), own) for each in entries for own in lines if "myself" in own.flags)
+
+
 def _is_formed(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> bool:
     """Whether every server answers or is a known member, and all that answer list each other."""
     if not all(n.name in views or n.name in down for n in desired.servers):

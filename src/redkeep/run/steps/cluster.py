@@ -13,7 +13,7 @@ from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import REFILL_MARK, ClusterView
-from redkeep.planning.cluster import FULL_MESH_MAX_NODES, in_creation, is_met, meet_pairs
+from redkeep.planning.cluster import FULL_MESH_MAX_NODES, have_met, in_creation, is_met, meet_pairs
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import creation_settings
 from redkeep.run.context import Context, reports_primary
@@ -102,9 +102,10 @@ async def meet(context: Context, step: Step) -> None:
         if any(int(replies.info(i).get("cluster_known_nodes", 0)) < len(ids) for i in infos):
             return False
         listings = await _call_all(context, nodes, "CLUSTER", "NODES")
-        entries = [{n.id: n for n in replies.cluster_nodes(reply)} for reply in listings]
-        own_lines = [n for each in entries for n in each.values() if "myself" in n.flags]
-        return all(is_met(each.get(own.id), own) for each in entries for own in own_lines)
+        return have_met(
+            [replies.cluster_nodes(reply) for reply in listings],
+            with_client_addresses=any(n.network.client_announce for n in nodes),
+        )
 
     if not await wait_for(
         tr("the nodes to find each other"),
