@@ -108,7 +108,7 @@ def _of_shard(checkup: Checkup, nodes: Sequence[Node], names: set[str]) -> Itera
     # Sentinels announce a primary after they have promoted it. ``redkeep promote`` tells them first.
     announced_first: set[LogEvent] = set()
     last_switch = ""
-    # Without a majority, it stops the remaining Sentinels to edit their files. Then only those that return log a switch.
+    # Without a majority, promote edits the files of stopped Sentinels. Then only those that return log a switch.
     stops = [e.time for node, _ in checkup.sentinels for e in by_node[node.name] if e.kind == "stopped"]
     written: set[LogEvent] = set()
     is_unreported = False
