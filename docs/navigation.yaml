@@ -101,4 +101,3 @@
     - docs/internals.md
     - bench/README.md
     - tests/**/README.md
-    - tests/releases/offered/exceptions.toml

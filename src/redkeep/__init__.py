@@ -1,3 +1,3 @@
 """Redkeep deploys and operates Redis and Valkey over SSH."""
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import json
 import re
 import subprocess
@@ -14,17 +13,14 @@ from typing import Any
 import typer
 
 import redkeep
+from redkeep.cli.commandline import app
+from redkeep.clients.libraries import LIBRARIES
+from redkeep.doctor.rules import RULES
+from redkeep.model.drill import FAULTS
+from redkeep.planning.hostfiles.acl import ROLES
+from redkeep.rescue.intrusion.rules import RULES as INTRUSION_RULES
 
 SOURCE = Path(redkeep.__file__).parent
-
-
-def _find(name: str, *modules: str) -> Any:
-    """Returns a name from the first of these modules that has it. Releases keep it in different modules."""
-    for module in modules:
-        path = SOURCE.joinpath(*module.split("."))
-        if path.with_suffix(".py").exists() or path.is_dir():
-            return getattr(importlib.import_module(f"redkeep.{module}"), name)
-    raise LookupError(name)
 
 
 def _commands(command: Any, words: str) -> Iterator[str]:
@@ -34,9 +30,9 @@ def _commands(command: Any, words: str) -> Iterator[str]:
     for param in command.params:
         for option in [] if param in arguments else [*param.opts, *param.secondary_opts]:
             yield f"command{words} {option}"
-            kind = getattr(param, "type_descriptor", None) or param.type  # releases have an earlier Typer
             yield from (
-                f"command{words} {option} {choice}" for choice in getattr(kind, "choices", None) or ()
+                f"command{words} {option} {choice}"
+                for choice in getattr(param.type_descriptor, "choices", None) or ()
             )
     if hasattr(command, "commands"):
         for file in SOURCE.glob("cli/commands/*") if not words else ():
@@ -60,18 +56,15 @@ def _keys(schema: dict[str, Any], definitions: dict[str, Any], path: str) -> Ite
 
 def accepted() -> set[str]:
     schema = json.loads(subprocess.check_output([sys.executable, "-m", "redkeep", "schema"]))
-    lines = set(_commands(typer.main.get_command(_find("app", "cli.commandline", "faces.commandline")), ""))
+    lines = set(_commands(typer.main.get_command(app), ""))
     lines |= set(_keys(schema, schema["$defs"], ""))
-    lines |= {f"finding {name}" for name in _find("RULES", "doctor.rules", "planning.rules")}
-    lines |= {f"fault {name}" for name in _find("FAULTS", "model.drill")}
-    lines |= {f"password {name}" for name in _find("ROLES", "planning.hostfiles.acl")}
+    lines |= {f"finding {name}" for name in RULES}
+    lines |= {f"fault {name}" for name in FAULTS}
+    lines |= {f"password {name}" for name in ROLES}
     lines |= {f"page {page.stem}" for page in SOURCE.glob("pages/en/*.md")}
-    for library in _find("LIBRARIES", "clients.libraries", "planning.clients"):
-        lines |= {
-            f"client {name}" for name in (getattr(library, "full_name", library.name), *library.aliases)
-        }
-    if (SOURCE / "rescue/intrusion/rules.py").exists():
-        lines |= {f"finding intrusion-{name}" for name in _find("RULES", "rescue.intrusion.rules")}
+    for library in LIBRARIES:
+        lines |= {f"client {name}" for name in (library.full_name, *library.aliases)}
+    lines |= {f"finding intrusion-{name}" for name in INTRUSION_RULES}
     # These names are in no table, so they are searched in the source.
     text = "\n".join(file.read_text() for file in SOURCE.rglob("*.py"))
     lines |= {f"finding {name}" for name in re.findall(r'"((?:preflight|plan|intrusion)-[a-z-]+)"', text)}

@@ -25,9 +25,11 @@ from tests.releases.libraries import SUFFIX, add_libraries
 
 #: The first three call themselves 0.1.0. The third stores format 1 too, with further kinds of record. The fourth is
 #: 0.2.0, which also records the keys of the applied file. The fifth is 0.3.0, which added ``update``. The sixth
-#: is 0.4.0, which added modules. The seventh is 0.5.0, which added the update window.
-RELEASES = ("16b08461", "993a3e85", "eb3596b7", "db0c58af", "43dee641", "e6d91311", "1ff4f19d")
-FORMAT_0, FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE, WITH_MODULES, WITH_WINDOW = RELEASES
+#: is 0.4.0, which added modules. The seventh is 0.5.0, which added the update window. The eighth is 0.6.0.
+RELEASES = ("16b08461", "993a3e85", "eb3596b7", "db0c58af", "43dee641", "e6d91311", "1ff4f19d", "72ac4f3b")
+FORMAT_0, FORMAT_1, WITH_JOBS, WITH_KEYS, WITH_UPDATE, WITH_MODULES, WITH_WINDOW, LAST_RELEASE = RELEASES
+#: One release for each way in which deployments were stored.
+STORED_FORMATS = (FORMAT_0, FORMAT_1, WITH_KEYS, WITH_MODULES, LAST_RELEASE)
 
 
 def source_of(commit: str) -> Path:

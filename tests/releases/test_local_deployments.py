@@ -21,7 +21,15 @@ from tests.cli import Redkeep
 from tests.live.servers import Binary, downloaded
 from tests.live.site import Site, TlsSite
 
-from .released import FORMAT_0, FORMAT_1, RELEASES, Released, bundled_server_of_format_0, start
+from .released import (
+    FORMAT_0,
+    FORMAT_1,
+    LAST_RELEASE,
+    STORED_FORMATS,
+    Released,
+    bundled_server_of_format_0,
+    start,
+)
 
 pytestmark = pytest.mark.live
 
@@ -81,9 +89,9 @@ def kill_when(run: Redkeep, arguments: tuple[str, ...], condition: Callable[[], 
 @pytest.mark.parametrize(
     ("commit", "mode", "count", "more"),
     [
-        *((commit, "standalone", 2, "replicas: 1\n") for commit in RELEASES),
-        *((commit, "sentinel", 3, "") for commit in (FORMAT_0, RELEASES[-1])),
-        *((commit, "cluster", 6, "") for commit in (FORMAT_0, RELEASES[-1])),
+        *((commit, "standalone", 2, "replicas: 1\n") for commit in STORED_FORMATS),
+        *((commit, "sentinel", 3, "") for commit in (FORMAT_0, LAST_RELEASE)),
+        *((commit, "cluster", 6, "") for commit in (FORMAT_0, LAST_RELEASE)),
     ],
 )
 def test_released_deployment_is_operated(

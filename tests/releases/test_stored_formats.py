@@ -41,6 +41,7 @@ from tests.cli import Redkeep
 from .released import (
     FORMAT_0,
     FORMAT_1,
+    LAST_RELEASE,
     RELEASES,
     WITH_JOBS,
     WITH_KEYS,
@@ -243,7 +244,7 @@ async def test_records_that_0_2_0_added(tmp_path: Path) -> None:
     assert (json.loads(text)["version"], identity.tls_stage, identity.text()) == (2, "both", text.strip())
 
 
-@pytest.mark.parametrize("commit", [WITH_UPDATE, WITH_MODULES, WITH_WINDOW])
+@pytest.mark.parametrize("commit", [WITH_UPDATE, WITH_MODULES, WITH_WINDOW, LAST_RELEASE])
 async def test_applied_file_job_and_kept_copy(commit: str, tmp_path: Path) -> None:
     host, local_state = CopiedHost(commit, tmp_path / "h1"), local_state_of(commit, tmp_path)
     unfinished = Unfinished({"h1": host}, LAYOUT, local_state)

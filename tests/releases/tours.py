@@ -74,7 +74,7 @@ class Tour:
 
     @contextmanager
     def deployed(self, mode: str, servers: int, more: str) -> Iterator[Site]:
-        # The first release cannot run Valkey 9.1. The lines in offered/ were recorded with this failover time.
+        # The lines in offered.txt were recorded with this failover time.
         site = Site(self.folder, mode, servers, engine=available()[0], failover="fast")
         site.run = self.run
         site.write(more)

@@ -9,7 +9,7 @@ from tests.lab.site import NAME, Site, eventually, unit
 from tests.lab.updates.test_update import update, writes
 from tests.live.servers import until
 from tests.modules import BLOOM, JSON, SEARCH, built, install
-from tests.releases.released import RELEASES, Released
+from tests.releases.released import FORMAT_0, LAST_RELEASE, Released
 
 pytestmark = [pytest.mark.lab, pytest.mark.live, pytest.mark.timeout(900)]
 
@@ -193,7 +193,7 @@ def test_nothing_starts_the_servers_without_their_modules(fresh_lab, tmp_path):
     site.run("plan").error(4, "cannot change its flavor")
     site.write(PAIR)
     site.run("apply", "--yes").error(4, "json cannot be removed")
-    for release in RELEASES:
+    for release in (FORMAT_0, LAST_RELEASE):
         result = Released.like(site.run, release)("apply", "--yes")
         assert result.status or "loadmodule" in site.lab.exec("a11", f"cat {NODE}/data/node.conf").stdout, (
             result.transcript

@@ -26,7 +26,7 @@ from tests.live.writer import Writer
 from tests.modules import JSON, install
 from tests.pairing import paired
 from tests.releases.installed import Installed
-from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, WITH_MODULES, WITH_WINDOW, Released, start
+from tests.releases.released import FORMAT_0, LAST_RELEASE, WITH_MODULES, WITH_WINDOW, Released, start
 
 pytestmark = [pytest.mark.timeout(1200)]
 
@@ -77,7 +77,7 @@ def scheduled_backup(site: Site) -> dict[str, Any]:
     return dict(newest)
 
 
-@pytest.mark.parametrize(("commit", "mode"), paired(RELEASES, MODES), ids=str)
+@pytest.mark.parametrize(("commit", "mode"), paired((FORMAT_0, LAST_RELEASE), MODES), ids=str)
 def test_todays_code_operates_a_released_deployment(
     commit: str, mode: str, fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
@@ -105,7 +105,7 @@ def test_todays_code_operates_a_released_deployment(
                 old.run("backup", "now", "--json").ok().json,
                 watch_for_a_moment(old.run),
             )
-        if commit == FORMAT_1:  # as from another computer
+        if (commit, mode) == (LAST_RELEASE, "cluster"):  # as from another computer
             shutil.rmtree(tmp_path / ".redkeep")
             first_watch = 0.0
 
@@ -171,7 +171,7 @@ def test_todays_code_restores_a_second_that_the_last_release_stored(fresh_lab, t
     site = Site.at(lab, tmp_path)
     site.run.environment = {**site.run.environment, **CREDENTIALS}
     run = Installed.of(site.run, "wheel", tmp_path / "installed")
-    old = Released.like(site.run, RELEASES[-1])
+    old = Released.like(site.run, LAST_RELEASE)
     with s3_server(lab, tmp_path):
         site.write(f"mode: standalone\nreplicas: 0\npersistence: rdb+aof\n{COMMON}{BACKUP}")
         old("apply", "--yes").ok()

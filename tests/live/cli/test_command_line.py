@@ -79,7 +79,7 @@ def test_help_lists_the_commands(arguments: tuple[str, ...], tmp_path: Path) -> 
 
 
 def test_version_is_printed(tmp_path: Path) -> None:
-    assert redkeep("--version", cwd=tmp_path).stdout == "redkeep 0.6.0\n"
+    assert redkeep("--version", cwd=tmp_path).stdout == "redkeep 0.7.0\n"
 
 
 def test_help_imports_no_slow_library(tmp_path: Path) -> None:
