@@ -63,7 +63,7 @@ def accepted() -> set[str]:
     lines |= {f"password {name}" for name in ROLES}
     lines |= {f"page {page.stem}" for page in SOURCE.glob("pages/en/*.md")}
     for library in LIBRARIES:
-        lines |= {f"client {name}" for name in (library.full_name, *library.aliases)}
+        lines |= {f"client {name}" for name in (library.name, *library.aliases)}
     lines |= {f"finding intrusion-{name}" for name in INTRUSION_RULES}
     # These names are in no table, so they are searched in the source.
     text = "\n".join(file.read_text() for file in SOURCE.rglob("*.py"))
