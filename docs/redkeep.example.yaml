@@ -42,7 +42,7 @@ replicas: 1                       # for each primary. Default: 1 in a cluster, 2
 maxmemory: 2GiB
 eviction: allkeys-lru             # which keys are deleted when memory is full (maxmemory-policy). Default: noeviction, writes fail
 
-persistence: rdb+aof              # none | rdb | aof | rdb+aof. Default: rdb, or rdb+aof if backup.every is set
+persistence: rdb+aof              # none | rdb | aof | rdb+aof. Default: rdb+aof
 appendfsync: everysec             # always | everysec | no: when the append-only file is forced to disk
 
 # Where the applications are. private: in the same private networks as the hosts. public: elsewhere, so each host needs a

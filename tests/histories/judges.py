@@ -148,7 +148,7 @@ def _can_lose(world: World, trouble: Trouble, write: Acknowledgement, alone: boo
     if trouble.loses == "orderly":
         return False
     has_copy = len(world.servers) > len(world.with_role("primary")) or "aof" in world.file.get(
-        "persistence", ""
+        "persistence", "aof"
     )
     return not has_copy or write.at > _replicated_until(world, trouble)
 

@@ -55,7 +55,7 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
     else:
         setup["engine"] = one("valkey valkey valkey-9.0 redis redis redis-6.2 redis-binary")
     optional = {
-        "persistence": "- - rdb aof rdb+aof rdb+aof",
+        "persistence": "- - rdb rdb aof rdb+aof",
         "appendfsync": "- - - always",
         "failover": "- 3000 3000 fast",
         "tls": "- - false false true",
@@ -70,7 +70,7 @@ def random_setup(rng: random.Random, place: str = "") -> Setup:
         "origin": "- - - - - - release migration" + (" takeover" if _can_take_over(setup) else ""),
     }
     setup |= {key: value for key, words in optional.items() if (value := one(words)) != "-"}
-    if "aof" not in setup.get("persistence", ""):
+    if "aof" not in setup.get("persistence", "aof"):
         setup.pop("appendfsync", None)
     if setup.get("origin") == "takeover":
         kept = ("place", "mode", "replicas", "system", "engine", "hosts", "clouds", "origin")

@@ -314,7 +314,8 @@ async def source_of_file(
             async def observe() -> tuple[Checkup, Visitor]:
                 clear = access.allow_clear_text
                 checkup = await examine_deployment(deployment, removed, allow_clear_text=clear, points=points)
-                keys = tuple(change.key for change in deployment.unfinished.edit(spec).of_hosts)
+                edit = deployment.unfinished.edit(deployment.written or deployment.spec)
+                keys = tuple(change.key for change in edit.of_hosts)
                 return replace(checkup, edited_keys=keys), Visitor(PasswordPolicy())
 
             @contextlib.asynccontextmanager

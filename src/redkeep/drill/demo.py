@@ -56,8 +56,7 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
         file.write_text(
             f"name: demo\nmode: {mode}\nhosts: [local]\n"
             f"port: {first_port}\nsentinel_port: {first_port + 20}\nfailover: fast\n"
-            # without a replica, only the append-only file keeps the writes after a kill
-            f"persistence: {'aof' if mode == 'standalone' else 'rdb'}\ndrills: allowed\n",
+            "drills: allowed\n",
             encoding="utf-8",
         )
         spec = load(file.read_text(encoding="utf-8"), str(file))

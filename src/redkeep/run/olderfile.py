@@ -9,6 +9,7 @@ from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.model.deploymentfile.affects import MEMBERS, PER_COMPUTER
 from redkeep.planning.derive import State
+from redkeep.planning.edits.newdefault import is_new_default
 from redkeep.run.session import Session
 
 
@@ -29,6 +30,7 @@ def older_file_risk(deployment: Session, state: State) -> RefusedError | None:
     if seen := deployment.last_seen():
         undone = [change for change in undone if change.new == seen.keys.get(change.key)]
     else:
+        undone = [change for change in undone if not is_new_default(change, deployment.spec)]
         with suppress(OSError):
             undone = undone if deployment.file.stat().st_mtime < applied.at else []
     if not undone:

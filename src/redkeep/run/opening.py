@@ -18,10 +18,13 @@ from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Note
 from redkeep.model.migrate.advice import migrate_instead, source_url
+from redkeep.planning.backup.restore import REQUEST_KEY as RESTORE
 from redkeep.planning.derive import State
+from redkeep.planning.edits.newdefault import before_new_default
 from redkeep.planning.growth.runningform import running_form
 from redkeep.planning.hostfiles.acl import account_role
 from redkeep.planning.hostfiles.quoting import check_secret
+from redkeep.planning.migrate.record import MIGRATE
 from redkeep.run.endpoint import Proxies
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.observing import current_state
@@ -78,6 +81,7 @@ async def open_deployment(
     ``reads_accounts`` is for ``plan`` and ``apply``, which give the servers the passwords of the file. Only they read the
     sources of accounts, and need every source but the variables in ``unset``. For other commands, the hosts' copy stands
     in for a password whose source this computer lacks, or that the servers cannot get yet.
+    Only they get a new default of ``persistence`` (``planning/edits/newdefault.py``).
 
     With ``as_running``, ``Session.spec`` leaves out an edit of ``mode`` or ``tls`` that no ``apply`` has begun.
     For ``reads``, see ``readahead.py``.
@@ -135,6 +139,11 @@ async def open_deployment(
         members.read(local_state)  # refuse an unreadable file before anything is saved
         unfinished = Unfinished(hosts, layout, local_state)
         unfinished.load(records)
+        # An apply that repairs, without a host or in the middle of other work, leaves the servers' files alone.
+        is_repair = connected.failed or unfinished.requests.keys() & {MIGRATE, RESTORE}
+        if is_repair or not reads_accounts:
+            applied = unfinished.applied.keys if unfinished.applied else None
+            spec = before_new_default(spec, applied, upgraded=unfinished.upgraded)
         written = spec
         if as_running and unfinished.edit(spec).waits:
             spec = running_form(spec, records.identities.values())

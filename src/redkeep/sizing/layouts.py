@@ -95,8 +95,7 @@ class HostLayout(Value):
     @property
     def disk(self) -> int:
         """Bytes of disk that one host needs when its memory is full, with the file that ``init`` writes."""
-        persistence = "rdb+aof" if self.mode == "standalone" else "rdb"
-        return host_needs(self.maxmemory * (2 if self.mode == "cluster" else 1), persistence=persistence).disk
+        return host_needs(self.maxmemory * (2 if self.mode == "cluster" else 1)).disk
 
     @property
     def restore_seconds(self) -> float:

@@ -167,15 +167,10 @@ def render(answers: Answers) -> str:
         more += [f"  - {scalar(network)}" for network in answers.allow_from]
     if answers.accept_risk:
         more += [tr("accept_risk: [one-host]     # remove it when there are three hosts")]
-    # No other host has a copy from which a crashed server could get its writes back.
-    is_alone = (len(hosts) == 1 or answers.mode == "standalone") and hosts[0]["ssh"] != "local"
-    if is_alone:
-        more += [tr("persistence: rdb+aof        # a crash loses at most two seconds of writes")]
     limit = f"maxmemory: {scalar(answers.maxmemory)}\n" if answers.maxmemory else ""
     sections = [*endpoint_lines(answers.endpoint), *_backup_and_alert_lines(answers)]
     text = str.format(  # not Message.format: the YAML parser takes only a plain string
         translated(_TEMPLATE),
-        persistence="" if is_alone or answers.store else translated(_PERSISTENCE_EXAMPLE),
         more="".join(f"{translated(line)}\n" for line in more),
         allow_from=""
         if answers.allow_from
@@ -391,8 +386,7 @@ clients: {clients:<19}# private: inside the hosts' network | public
 # Common options. All keys: redkeep schema
 {limit_example}\
 # eviction: allkeys-lru     # delete old keys if memory is full; default: never
-{persistence}{allow_from}""")
-_PERSISTENCE_EXAMPLE = tr("# persistence: aof          # a crash loses at most two seconds of writes\n")
+{allow_from}""")
 #: by whether clients get public addresses
 _ALLOW_FROM_EXAMPLES = {
     False: tr("# allow_from: [10.0.0.0/8]  # private addresses that may connect; default: any\n"),

@@ -285,11 +285,19 @@ def _edit_line(spec: Spec, deployment: Session, state: State, *, is_busy: bool) 
     """Says what waits for ``apply``: an edit of the file, or an upgrade of Redkeep."""
     if older := older_file_risk(deployment, state):
         return older.what + "; " + older.next
-    if deployment.spec != spec:
+    if deployment.written:
         keys = listed(change.key for change in deployment.unfinished.edit(spec).of_hosts)
         return joined(": ", [_OTHER_FORM, Run("plan")]) + (keys and " (" + keys + ")")
     edit, upgraded = deployment.edit, deployment.unfinished.upgraded
-    if not (edit.waits or upgraded) or is_busy or lock_holder(state.observed)[1]:
+    if is_busy or lock_holder(state.observed)[1]:
+        return ""
+    if deployment.spec.persistence != spec.persistence and not edit.waits:
+        return tr(
+            "Redkeep was upgraded. The next apply turns the append-only file on, so that a crash loses at most "
+            "two seconds of writes: {plan}",
+            plan=Run("plan"),
+        )
+    if not (edit.waits or upgraded):
         return ""
     pending = listed(change.key for change in edit.of_hosts) or pending_steps(state)
     is_edit = edit.of_hosts or not upgraded

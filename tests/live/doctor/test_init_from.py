@@ -52,7 +52,7 @@ def test_primary_with_a_replica_and_a_password_is_adopted(
         spec = read_spec(tmp_path)
         assert (spec.adopted, spec.mode, spec.replicas, spec.port) == (True, "standalone", 1, port)
         assert (spec.maxmemory, spec.eviction, spec.tls) == (64 * 1024**2, "allkeys-lru", False)
-        assert (spec.persistence, spec.appendfsync) == ("aof", "always")
+        assert (spec.persistence, spec.appendfsync) == ("rdb+aof", "always")
         assert spec.settings["lazyfree-lazy-expire"] == "yes"
         assert spec.engine.flavor == binary.engine.flavor
         run("init", "--from", target).error(4, "already exists", "--force")

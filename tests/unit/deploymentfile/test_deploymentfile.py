@@ -39,7 +39,7 @@ class TestDefaults:
         assert spec.hosts == (HostSpec(name="local", ssh="local"),)
         assert (spec.sentinels, spec.quorum) == (0, 0)
         assert spec.crash_failover
-        assert (spec.persistence, spec.appendfsync, spec.eviction) == ("rdb", "everysec", "noeviction")
+        assert (spec.persistence, spec.appendfsync, spec.eviction) == ("rdb+aof", "everysec", "noeviction")
         assert spec.maxmemory is None
 
     def test_defaults_of_sentinel_mode_on_remote_hosts(self) -> None:

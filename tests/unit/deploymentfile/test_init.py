@@ -137,10 +137,10 @@ def test_errors_of_init_do_not_refer_to_the_unwritten_file() -> None:
     assert "redkeep.yaml" not in str(refused.value)
 
 
-def test_a_deployment_on_one_host_gets_an_append_only_file() -> None:
-    hosts = tuple({"name": f"h{n}", "ssh": f"root@10.0.0.{n}"} for n in (1, 2, 3))
-    assert load(render(Answers("standalone", hosts[:1])), "f").aof
-    assert not load(render(Answers("sentinel", hosts)), "f").aof
+@pytest.mark.parametrize(("mode", "count"), [("standalone", 1), ("sentinel", 3), ("cluster", 3)])
+def test_every_new_file_has_the_append_only_file(mode: str, count: int) -> None:
+    hosts = tuple({"name": f"h{n}", "ssh": f"root@10.0.0.{n}"} for n in range(1, count + 1))
+    assert load(render(Answers(mode, hosts)), "f").persistence == "rdb+aof"
 
 
 def test_two_hosts_are_told_both_ways_and_both_work():

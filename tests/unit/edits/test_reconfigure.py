@@ -46,7 +46,7 @@ def running(setup: Setup, config: Mapping[str, str]) -> World:
         ("7", {"maxmemory": "1"}, ["set:h1:6379:settings=maxmemory"]),
         (
             "7",
-            {"maxmemory-policy": "x", "appendonly": "yes"},
+            {"maxmemory-policy": "x", "appendonly": "no"},
             ["set:h1:6379:settings=appendonly maxmemory-policy"],
         ),
         ("7", {"save": "900 1"}, ["set:h1:6379:settings=save"]),

@@ -58,7 +58,7 @@ def test_a_later_round_without_a_restart_keeps_the_recorded_pause(deployed):
 
 
 def test_without_an_append_only_file_it_saves_a_snapshot(deployed):
-    world = deployed(more="")
+    world = deployed(more="persistence: rdb")
     world.nodes[0].fields = {"aof_enabled": "0"}
     world.message()
     assert actions(world) == ["install", "BGSAVE", "restart"]

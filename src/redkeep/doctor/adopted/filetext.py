@@ -283,18 +283,17 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
 
 
 def _persistence_line(checkup: Checkup) -> str:
-    counts: Counter[str] = Counter()
-    for node, _ in checkup.servers:
-        if node.setting("appendonly") is not None:
-            counts[persistence_of(node.setting("save"), node.setting("appendonly"))] += 1
-    if not counts:
+    """Writes less than the default only if no server stores anything."""
+    kinds = {
+        persistence_of(node.setting("save"), node.setting("appendonly"))
+        for node, _ in checkup.servers
+        if node.setting("appendonly") is not None
+    }
+    if not kinds:
         return _line("persistence", comment=_UNREADABLE)
-    (most_common, _), *others = counts.most_common()
-    return _line(
-        "persistence",
-        most_common,
-        tr("some have {others}", others=", ".join(o for o, _ in others)) if others else "",
-    )
+    value = "none" if kinds == {"none"} else "rdb+aof"
+    others = ", ".join(sorted(kinds - {value}))
+    return _line("persistence", value, tr("the servers have {others}", others=others) if others else "")
 
 
 def _failover_line(checkup: Checkup, mode: str) -> str:

@@ -221,20 +221,18 @@ def _entries(old: OldServer, spec: Spec) -> Iterator[list[Entry]]:
     if (eviction := view.info.get("maxmemory_policy")) in get_args(Eviction) and eviction != spec.eviction:
         yield [(("eviction",), str(eviction))]
     chosen = {name: value for name, value in chosen_settings(view).items() if not _NOT_KEPT.fullmatch(name)}
-    # A server with the image's snapshots gets what a new deployment has, which is never less.
-    persistence = (
-        persistence_of(config.get("save"), config.get("appendonly")) if "appendonly" in config else "rdb"
+    stores_nothing = (
+        "appendonly" in config and persistence_of(config.get("save"), config["appendonly"]) == "none"
     )
-    if persistence != "rdb":
-        yield [(("persistence",), persistence)]
+    if stores_nothing:
+        yield [(("persistence",), "none")]
     if config.get("appendonly") == "yes" and config.get("appendfsync", spec.appendfsync) != spec.appendfsync:
         yield [(("appendfsync",), yaml_value(config["appendfsync"]))]
     for name, value in sorted(chosen.items()):
         yield [(("settings", name), yaml_value(value))]
     new = view.engine if view.engine.supports(Capability.PUBSUB_ACL) else Engine("redis", Version(7, 0))
-    has_aof = "aof" in persistence or (persistence == "rdb" and spec.aof)
     everything = [f"user {APP} on ~* &* +@all"]
-    needed = needed_for_replay(old.hidden, everything, new, cluster=False) if has_aof else []
+    needed = [] if stores_nothing else needed_for_replay(old.hidden, everything, new, cluster=False)
     if denied := [name for name in old.hidden if name not in needed]:
         yield [(("application", "deny"), f"[{', '.join(map(yaml_value, denied))}]")]
     users = old_users(view.acl, view.engine, new, sentinels=spec.mode == "sentinel")

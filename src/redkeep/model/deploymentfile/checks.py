@@ -56,7 +56,7 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield Problem(
             ("settings", "save"),
             tr("the setting `save` contradicts `persistence: {persistence}`", persistence=spec.persistence),
-            tr("write persistence: rdb"),
+            tr("write persistence: rdb+aof"),
         )
 
 

@@ -91,10 +91,9 @@ class Spec(SpecModel):
         "auto: what the smallest host can hold, save, back up and restore. Default: no limit.",
     )
     persistence: Annotated[Persistence, ALL_HOSTS] = Field(
-        default="rdb",
-        json_schema_extra=_without_default,
-        description="What is written to disk: snapshots (rdb), the append-only file (aof). Default: rdb, or "
-        "rdb+aof if backup.every is set. With aof, backups get new writes every minute; with rdb, only snapshots.",
+        default="rdb+aof",
+        description="What is written to disk: snapshots (rdb), the append-only file (aof). With aof, a crash loses "
+        "at most two seconds of writes, and backups get new writes every minute; with rdb, there are only snapshots.",
     )
     appendfsync: Annotated[Literal["everysec", "always", "no"], EACH_HOST] = Field(
         default="everysec", description="When the append-only file is forced to disk."
@@ -353,10 +352,8 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
     witnesses = [*map(_is_witness, hosts)] if isinstance(hosts, tuple | list) else []
     is_pair = any(witnesses) and witnesses.count(False) < 3
     filled.setdefault("replicas", 1 if cluster or (sentinel and is_pair) else 2 if sentinel else 0)
-    backup = filled.get("backup")
-    if isinstance(backup, dict) and backup.get("every"):
-        filled.setdefault("persistence", "rdb+aof")
-    syncs_every_write = "aof" in str(filled.get("persistence", "")) and filled.get("appendfsync") == "always"
+    persistence = filled.get("persistence", Spec.model_fields["persistence"].default)
+    syncs_every_write = "aof" in str(persistence) and filled.get("appendfsync") == "always"
     filled.setdefault("crash_failover", cluster and not syncs_every_write)
     filled.setdefault("sentinels", 3 if sentinel else 0)
     if not sentinel and type(filled["sentinels"]) is int:

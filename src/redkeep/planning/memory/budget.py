@@ -46,7 +46,7 @@ def copies_on_disk(persistence: str) -> int:
     return 3 if "aof" in persistence else 2 if "rdb" in persistence else 0
 
 
-def host_needs(data: int, *, persistence: str = "rdb") -> Needs:
+def host_needs(data: int, *, persistence: str = "rdb+aof") -> Needs:
     """``data`` is the sum of maxmemory of a host's servers."""
     memory = SERVICES_BYTES + TOOLS_BYTES + data * (1 + FRAGMENTATION + QUIET)
     return Needs(int(memory), MIN_DISK_BYTES + copies_on_disk(persistence) * data)

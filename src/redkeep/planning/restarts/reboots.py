@@ -53,7 +53,7 @@ def reboot_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
                         node=nodes[0].name,
                     ),
                     where=host,
-                    next=tr("set `persistence: rdb`, and run {apply}", apply=Run("apply")),
+                    next=tr("set `persistence: rdb+aof`, and run {apply}", apply=Run("apply")),
                 )
             else:
                 why = tr(

@@ -300,8 +300,8 @@ def _maxmemory(config: Configuration) -> int:
     return size if _MIN_MAXMEMORY <= size <= _MAX_MAXMEMORY else 0
 
 
-def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
-    """Returns the persistence mode. Without a ``save`` line, every Redis version writes RDB snapshots by default.
+def _stored_nothing(config: Configuration, *, has_aof: bool = False) -> bool:
+    """Without a ``save`` line, every Redis version writes RDB snapshots by default.
 
     ``has_aof`` is true if an append-only file exists. If the configuration then has no ``appendonly`` line, AOF was
     enabled on the command line.
@@ -309,9 +309,7 @@ def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
     saves = _safe_values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
     aof = (_last_value(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
-    if rdb:
-        return "rdb+aof" if aof else "rdb"
-    return "aof" if aof else "none"
+    return not (rdb or aof)
 
 
 def _file_lines(
@@ -344,7 +342,7 @@ def _file_lines(
         yield tr("# maxmemory: 2GiB           # the old server had no limit: set one")
     if (eviction := _last_value(config, "maxmemory-policy")) in get_args(Eviction):
         yield f"eviction: {eviction}"
-    yield f"persistence: {_persistence(config, has_aof=has_aof)}"
+    yield f"persistence: {'none' if _stored_nothing(config, has_aof=has_aof) else 'rdb+aof'}"
     if _last_value(config, "appendfsync") in ("always", "no"):
         yield f"appendfsync: {scalar(_last_value(config, 'appendfsync'))}"
     if 1024 <= port <= 55535:  # the Cluster bus uses the port plus 10000
@@ -417,8 +415,10 @@ def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]
         changes += [
             f"{where}: {text}" for keys, text in _DROPPED_SETTINGS.items() if present & set(keys.split())
         ]
-        if _persistence(configuration) == "none":
-            notes.append(tr("the old server saved nothing: set `persistence: rdb` unless it is only a cache"))
+        if _stored_nothing(configuration):
+            notes.append(
+                tr("the old server saved nothing: set `persistence: rdb+aof` unless it is only a cache")
+            )
         if not _maxmemory(configuration):
             notes.append(tr("the old server had no maxmemory: set one, to protect the host's memory"))
     if any(file.get("flushes") for file in files):

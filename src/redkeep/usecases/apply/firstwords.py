@@ -15,6 +15,7 @@ from redkeep.model.deploymentfile.affects import PER_COMPUTER
 from redkeep.model.deploymentfile.edit import Edit, KeyChange
 from redkeep.model.deploymentfile.keyvalues import sections_of
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.planning.edits.newdefault import is_new_default
 from redkeep.run.session import Session
 from redkeep.state import newfile
 
@@ -62,7 +63,7 @@ def _inline(value: object) -> str:
 
 def takes_away(change: KeyChange, spec: Spec) -> bool:
     """Whether the file lacks something that the deployment has. A value that it names is meant."""
-    if PER_COMPUTER in change.affects or change.old is None:
+    if PER_COMPUTER in change.affects or change.old is None or is_new_default(change, spec):
         return False
     if change.new is None or change.key.partition(".")[0] not in spec.model_fields_set:
         return True
