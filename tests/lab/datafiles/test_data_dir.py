@@ -44,7 +44,7 @@ def files_in(lab: Lab, host: str, folder: str) -> list[str]:
 def test_a_server_waits_for_its_disk(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = site_with_disks(fresh_lab, tmp_path, "a11")
     lab = site.lab
-    site.write(f"{STANDALONE}data_dir: /data/redis/")
+    site.write(f"{STANDALONE}persistence: rdb\ndata_dir: /data/redis/")
     site.run("apply", "--yes").error(4, "not mounted", "mount /data")
     lab.exec("a11", "mount /data")
     site.apply()

@@ -82,7 +82,10 @@ def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
 def site(mode: str, failover: str, tmp_path: Path) -> Iterator[ExpiringSite]:
     deployed = ExpiringSite(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
     deployed.failover = failover
-    deployed.write("tls: true\n" + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n"))
+    deployed.write(
+        "tls: true\npersistence: rdb\n"
+        + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n")
+    )
     try:
         deployed.run("apply", "--yes").ok()
         yield deployed

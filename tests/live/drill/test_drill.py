@@ -331,7 +331,7 @@ def test_drill_is_refused_if_its_client_library_cannot_run(sentinel: DrillSite) 
 
 
 def test_a_notice_of_lost_writes_stays_only_if_applications_have_written(tmp_path: Path) -> None:
-    for site in drill_site(tmp_path, "sentinel", failover="fast"):
+    for site in drill_site(tmp_path, "sentinel", failover="fast", more="persistence: rdb\n"):
 
         def notices(site: DrillSite = site) -> list[str]:
             return [copy["id"] for copy in site.run("status", "--json").json["kept"]]

@@ -29,7 +29,7 @@ from tests.terminal import at_terminal
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 each_engine = pytest.mark.parametrize("binary", available(), ids=str)
-AOF = "persistence: rdb+aof\n"
+AOF, RDB = "persistence: rdb+aof\n", "persistence: rdb\n"
 ACCOUNT = "accounts: {shop: {}}\n"
 DENY = 'application: {deny: ["@hash"]}\n'
 
@@ -289,7 +289,7 @@ def test_denied_writes_survive_a_restart(tmp_path, binary):
 def test_a_crash_during_a_change_of_persistence_loads_no_old_file(tmp_path, binary):
     with deployed(tmp_path, "persistence: aof\n", engine=binary) as site:
         site.client().set("key", "first")
-        edit(site, "").ok()
+        edit(site, RDB).ok()
         crash(site)
         assert site.client().getset("key", "second") == b"first"
         site.admin(site.port).save()
@@ -350,9 +350,9 @@ def test_an_edit_meets_its_checks_and_its_steps_when_the_server_was_down(tmp_pat
         until(lambda: site.admin(site.port).ping(), seconds=60)
         return result
 
-    with deployed(tmp_path) as site:
+    with deployed(tmp_path, RDB) as site:
         site.client().mset({f"key:{number}": "x" * 1000 for number in range(8000)})
-        edit_while_down(DENY).error(4, "loses rights")
+        edit_while_down(RDB + DENY).error(4, "loses rights")
         edit_while_down("maxmemory: 6MiB\neviction: allkeys-lru\n").error(4, "would be evicted")
         edit_while_down(AOF).ok()
         assert (settings(site)[0]["appendonly"], site.client().dbsize()) == ("yes", 8000)

@@ -33,7 +33,7 @@ HIDDEN = (
 
 def test_settings_are_listed_and_written_on_request(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
-    site.write("# tuned by Li\nsettings:\n  hz: 20   # keep\n")
+    site.write("persistence: rdb\n# tuned by Li\nsettings:\n  hz: 20   # keep\n")
     config = "".join(f"{name} {value}\n" for name, value in SETTINGS.items()) + HIDDEN
     try:
         site.apply()
@@ -56,7 +56,9 @@ def test_settings_are_listed_and_written_on_request(tmp_path: Path) -> None:
             migrate(site, "--cancel")
 
             assert migrate(site, url, "--write-settings")["phase"] == "settings-written"
-            assert site.run.file.read_text().startswith(typed)
+            assert site.run.file.read_text().startswith(
+                typed.replace("persistence: rdb", "persistence: rdb+aof")
+            )
             site.run("migrate", url, "--yes").error(4, "redkeep apply")
             site.run("apply", "--yes", "--applications-ready").ok()
             assert migrate(site, url)["settings"] == []

@@ -39,7 +39,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     """The deployment has the newest available engine; the old server has the oldest."""
     mode = request.param
     site = Site(tmp_path_factory.mktemp(mode), mode, 1 if mode == "standalone" else 3, engine=available()[-1])
-    site.write("replicas: 0\n" if mode == "cluster" else "")
+    site.write("persistence: rdb\n" + "replicas: 0\n" * (mode == "cluster"))
     try:
         site.apply()
         yield site
