@@ -147,9 +147,14 @@ class Command(_OwnConversion, _TranslatedHelp, TyperCommand):
             param.type_descriptor.parameter_info.case_sensitive = False
 
     def invoke(self, ctx: Any) -> Any:
+        from redkeep.cli.outputfiles import OUTPUTS, refuse_other_files
         from redkeep.cli.subject import subject_of
 
         SUBJECT.set(subject_of(ctx))
+        for param in self.params:
+            option = f"{ctx.command_path.partition(' ')[2]} {max(param.opts, key=len)}"
+            if option in OUTPUTS and ctx.params[param.name]:
+                refuse_other_files(option, ctx.params[param.name])
         return super().invoke(ctx)
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
@@ -192,6 +197,7 @@ class Command(_OwnConversion, _TranslatedHelp, TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         typed = list(args)  # the parser empties the list
         try:
+            self._refuse_repeated(ctx, typed)
             return super().parse_args(ctx, args)
         except typer.TyperException as error:
             into = ctx.params.get("into") or ctx.params.get("file")
@@ -203,6 +209,21 @@ class Command(_OwnConversion, _TranslatedHelp, TyperCommand):
                 refuse_data_files(str(self.name), words, Path(into))
             cast(Any, error).ctx = ctx  # some errors do not say which command failed
             raise
+
+    def _refuse_repeated(self, ctx: Any, args: list[str]) -> None:
+        """Typer would use the last value of an option, and drop the others without a word."""
+        if ctx.resilient_parsing:  # Tab completion
+            return
+        _, _, given = cast(Any, self).make_parser(ctx).parse_args(list(args))
+        for param in given:
+            takes_one = param.param_type_name == "option" and not (param.is_flag or param.multiple)
+            if takes_one and given.count(param) > 1:
+                option = max(param.opts, key=len)
+                raise CommandLineError(
+                    tr("{option} takes one value, but was given more than once", option=option),
+                    where=ctx.command_path,
+                    next=tr("give {option} once", option=option),
+                )
 
 
 def _description(param: Any) -> str:

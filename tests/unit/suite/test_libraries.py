@@ -49,6 +49,7 @@ UNDOCUMENTED = {
             "typer.main",
         ),
         "the type_descriptor and the _runtime_param of a parameter",
+        "the order of parameters from make_parser",
         *("class(TyperCommand)", "class(TyperGroup)", "class(HelpFormatter)"),
     },
     "uvicorn": {"the sockets of Server.serve"},

@@ -184,12 +184,10 @@ def _seconds(text: str) -> float:
 
 
 def _require_page_path(path: Path) -> None:
-    """Fails before a long scan, and keeps a slip such as ``--html dump.rdb`` from replacing data."""
+    """Fails before a long scan."""
     try:
         if path.is_dir() or not path.parent.is_dir():
             problem = tr("this is a folder") if path.is_dir() else tr("its folder does not exist")
-        elif path.is_file() and path.suffix.lower() not in (".html", ".htm") and path.stat().st_size:
-            problem = tr("another kind of file has this name")
         else:
             return
     except OSError as error:
