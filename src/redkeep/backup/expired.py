@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 
 from redkeep.keys.primaries import Primaries
-from redkeep.model.keys.typedpatterns import pattern_bytes
+from redkeep.model.keys.typedpatterns import Patterns, each_pattern, pattern_bytes
 from redkeep.model.values import Value
 
 #: The script writes its counts to this database, which is above those of any backup.
@@ -19,18 +19,23 @@ COUNTS_DATABASE = 1024
 FOREVER = -1
 
 _SCRIPT = f"""
-local pattern, lifetime, stored, expired = ARGV[1], tonumber(ARGV[2]), 0, 0
+local lifetime, stored, expired = tonumber(ARGV[1]), 0, 0
 local function visit(key)
   if redis.call('PTTL', key) ~= 0 then return end
   expired = expired + 1
   if lifetime == 0 then redis.call('DEL', key)
   elseif lifetime == {FOREVER} then redis.call('PERSIST', key)
-  else redis.call('PEXPIRE', key, ARGV[2]) end
+  else redis.call('PEXPIRE', key, ARGV[1]) end
 end
 for database, keys, expiring in string.gmatch(redis.call('INFO', 'keyspace'), 'db(%d+):keys=(%d+),expires=(%d+)') do
   redis.call('SELECT', database)
-  if pattern ~= '*' then
-    for _, key in ipairs(redis.call('KEYS', pattern)) do stored = stored + 1; visit(key) end
+  if ARGV[2] ~= '*' then
+    local seen = {{}}
+    for number = 2, #ARGV do
+      for _, key in ipairs(redis.call('KEYS', ARGV[number])) do
+        if not seen[key] then seen[key] = true; stored = stored + 1; visit(key) end
+      end
+    end
   else
     stored = stored + keys
     local cursor = '0'
@@ -55,13 +60,13 @@ class KeyCounts(Value):
         return KeyCounts(self.stored + other.stored, self.expired + other.expired)
 
 
-def append_script(folder: Path, match: str, lifetime_ms: int) -> None:
+def append_script(folder: Path, match: Patterns, lifetime_ms: int) -> None:
     """Prepares a downloaded snapshot for ``take_counts``. Expired keys get ``lifetime_ms``; 0 deletes them."""
     file = folder / "appendonlydir/commands.aof"
     if not file.exists():
         file = (folder / "dump.rdb").rename(folder / "appendonly.aof")
         remove_end_mark(file)
-    words = [b"EVAL", _SCRIPT.encode(), b"0", pattern_bytes(match), b"%d" % lifetime_ms]
+    words = [b"EVAL", _SCRIPT.encode(), b"0", b"%d" % lifetime_ms, *map(pattern_bytes, each_pattern(match))]
     with file.open("ab") as output:
         output.write(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
 

@@ -17,6 +17,7 @@ from redkeep.model.copies.lossnotices import (
     missing_writes,
     no_files,
 )
+from redkeep.model.keys.typedpatterns import keys_options, patterns_text
 from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
@@ -108,7 +109,9 @@ def differences_text(result: Comparisons, request: Request, limit: int) -> str:
                 if request.match == "*"
                 else tr("Keys in the copy that match {pattern}: {count:,}; {counts}.")
             )
-            lines.append(_indented(text.format(pattern=request.match, count=found.keys, counts=counts)))
+            lines.append(
+                _indented(text.format(pattern=patterns_text(request.match), count=found.keys, counts=counts))
+            )
             lines += _not_lost(found)
             title = (
                 tr("Only in the copy (lost):")
@@ -174,7 +177,7 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
     target = ["--all"] if is_waiting or not request.ids else request.ids
     has_more = any(found.modules_left_out for found in result.copies)
     options = [
-        *(() if request.match == "*" and not has_more else ("--keys", request.match)),
+        *(() if request.match == "*" and not has_more else keys_options(request.match)),
         *(("--server", request.server) if request.server else ()),
         *["--all-keys"] * request.all_keys,
     ]

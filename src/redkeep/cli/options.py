@@ -12,11 +12,23 @@ import typer
 
 from redkeep.cli.inputs import DEFAULT_FILE as DEFAULT_FILE
 from redkeep.cli.inputs import default_file, read_password
+from redkeep.cli.output import CommandLineError
+from redkeep.messages import tr
+from redkeep.model.keys.typedpatterns import Patterns, from_argument, patterns_of
 
 
 def or_yml(file: Path) -> Path:
     """The callback of an option whose default is redkeep.yaml."""
     return default_file() if file == DEFAULT_FILE else file
+
+
+def chosen_keys(arguments: list[str], where: str) -> Patterns:
+    """Returns the patterns of ``--keys``. An empty one, as from an unset variable, must not mean all keys."""
+    if not all(arguments):
+        raise CommandLineError(
+            tr("the pattern of --keys is empty"), where=where, next=tr("give one, such as 'order:*'")
+        )
+    return patterns_of([from_argument(argument) for argument in arguments])
 
 
 Mode = Literal["standalone", "sentinel", "cluster"]

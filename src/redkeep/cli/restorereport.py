@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from redkeep.cli.output import clean, wrapped
 from redkeep.messages import tr, trn
 from redkeep.model.advice import Run
+from redkeep.model.keys.typedpatterns import patterns_text
 
 if TYPE_CHECKING:
     from redkeep.backup.restore.request import Restored, RestoreOptions
@@ -27,7 +28,7 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
             tr(
                 "The backup of {when} has no key that matches {pattern}. Nothing was changed.",
                 when=when,
-                pattern=options.match,
+                pattern=patterns_text(options.match),
             )
         )
         return

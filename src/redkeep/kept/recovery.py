@@ -28,6 +28,7 @@ from redkeep.model.copies.lossnotices import cause
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import DRILL_KEYS
 from redkeep.model.events import Approve, Emit, Note, confirm, question
+from redkeep.model.keys.typedpatterns import Patterns, each_pattern
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.run.door import begin_change
@@ -38,7 +39,7 @@ class Request(Value):
     #: empty: all copies that mean a possible loss
     ids: Sequence[str]
     #: a glob pattern, as for SCAN
-    match: str = "*"
+    match: Patterns = "*"
     #: the program that loads the copies
     server: Path | None = None
     #: whether a restore overwrites keys that differ
@@ -188,13 +189,17 @@ async def _each_copy(
     return Comparisons(results, unreachable_hosts(state))
 
 
-async def _compare(copy: KeptCopy, loaded: LoadedCopy, live: Primaries, match: str, emit: Emit) -> Comparison:
+async def _compare(
+    copy: KeptCopy, loaded: LoadedCopy, live: Primaries, match: Patterns, emit: Emit
+) -> Comparison:
     found: list[Difference] = []
     result = await compare(
         loaded.keys, live, match=match, extra=False, retries=0, each=found.append, emit=emit
     )
     # A drill deletes its test keys on purpose. They count only if the pattern asks for them.
-    hidden = () if match.startswith(DRILL_KEYS) else (DRILL_KEYS.encode(),)
+    hidden = (
+        () if any(each.startswith(DRILL_KEYS) for each in each_pattern(match)) else (DRILL_KEYS.encode(),)
+    )
     found = [difference for difference in found if not difference.key.startswith(hidden)]
     found.sort(key=lambda difference: (difference.database, difference.key))
     missing, changed = [d for d in found if d.what == "missing"], [d for d in found if d.what != "missing"]

@@ -19,6 +19,7 @@ from redkeep.messages import tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, ignore
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.run.progress import ProgressMeter
 
 _MAX_LISTED_DIFFERENCES = 1000
@@ -58,7 +59,7 @@ async def compare(
     source: Primaries,
     target: Primaries,
     *,
-    match: str = "*",
+    match: Patterns = "*",
     databases: Mapping[int, int] | None = None,
     extra: bool = True,
     retries: int = 3,

@@ -33,6 +33,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.engine.versions import Capability
 from redkeep.model.events import Emit, ignore
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.run.progress import ProgressMeter
 from redkeep.wire import replies
 from redkeep.wire.client import Client
@@ -57,7 +58,7 @@ async def copy(
     source: Primaries,
     target: Primaries,
     *,
-    match: str = "*",
+    match: Patterns = "*",
     databases: Mapping[int, int] | None = None,
     replace: bool = False,
     then: Callable[[Primary, list[bytes], list[KeyInfo | None]], Awaitable[None]] | None = None,

@@ -30,6 +30,7 @@ from redkeep.messages import tr
 from redkeep.messages.lists import either, listed
 from redkeep.model.engine.commands import command_categories
 from redkeep.model.engine.versions import Capability
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.model.modules.makersdata import modules_line, unmatched
 from redkeep.wire import replies
 from redkeep.wire.moduledata import loaded_modules
@@ -82,7 +83,7 @@ async def require_storable(
     source: Primaries,
     target: Primaries,
     *,
-    match: str = "*",
+    match: Patterns = "*",
     databases: Iterable[int] | None = None,
     functions: bool = False,
     only: Collection[tuple[int, bytes]] | None = None,
@@ -130,7 +131,7 @@ async def require_storable(
 
 
 async def find_misfits(
-    source: Primaries, target: Primaries, *, match: str = "*", databases: Iterable[int] | None = None
+    source: Primaries, target: Primaries, *, match: Patterns = "*", databases: Iterable[int] | None = None
 ) -> list[Misfit]:
     """Returns the keys that the target cannot store. Reads no key if the engines and modules show that there is none."""
     if not await might_not_fit(source, target):

@@ -17,6 +17,7 @@ from redkeep.keys.scanning import for_each_batch
 from redkeep.keys.tempserver import LoadOptions, TemporaryServer, run_temporary_server
 from redkeep.keys.values import key_infos
 from redkeep.model.events import ignore
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.model.modules.installed import BUILT_IN, LoadedModule
 from redkeep.wire import replies
 from redkeep.wire.moduledata import loaded_modules
@@ -43,7 +44,7 @@ def traces_in_files(snapshot: Path, commands: Path | None) -> set[str]:
     return found
 
 
-async def module_types(side: Primaries, match: str, *, only_linked: bool = False) -> set[str]:
+async def module_types(side: Primaries, match: Patterns, *, only_linked: bool = False) -> set[str]:
     """Returns the types of modules among the matching keys.
 
     ``only_linked`` asks for keys that refer to others. RESTORE removes the compaction rules of a time series.

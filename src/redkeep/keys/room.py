@@ -14,6 +14,7 @@ from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import for_each_batch, map_databases
 from redkeep.keys.values import LARGE_VALUE_BYTES, KeyInfo, key_infos
 from redkeep.messages import tr
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.model.typed.sizes import human
 from redkeep.run.waiting import Pending, wait_for
 
@@ -40,7 +41,7 @@ class Demand:
         self,
         source: Primaries,
         target: Primaries,
-        match: str = "*",
+        match: Patterns = "*",
         databases: Mapping[int, int] | None = None,
     ) -> None:
         """Adds the keys of a temporary server that match. Reads nothing if the target has no limit."""

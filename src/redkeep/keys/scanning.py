@@ -9,7 +9,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import KeyInfo
 from redkeep.messages import tr
-from redkeep.model.keys.typedpatterns import pattern_bytes
+from redkeep.model.keys.typedpatterns import Patterns, each_pattern, pattern_bytes
 
 #: Batch size, in keys and in bytes of memory.
 BATCH_KEYS, BATCH_BYTES = 500, 4 << 20
@@ -22,7 +22,7 @@ _CONCURRENCY = 3
 async def for_each_batch(
     source: Primaries,
     work: Callable[[Primary, list[bytes]], Awaitable[None]],
-    match: str = "*",
+    match: Patterns = "*",
     *,
     kind: str = "",
 ) -> None:
@@ -32,13 +32,15 @@ async def for_each_batch(
     but only keys near the cursor (dict.c: dictScan). So remembering the recent keys is enough to skip repeats.
     """
     size = _PIPELINE_KEYS if all(node.pipelined for node in source.nodes) else BATCH_KEYS
-    # A pattern might match few keys, so use a higher COUNT. A server checks 10,000 keys in about a millisecond.
-    pattern = pattern_bytes(match)
-    options: tuple[str | bytes | int, ...] = (
-        ("COUNT", size) if match == "*" else ("MATCH", pattern, "COUNT", 10_000)
-    )
-    if kind:  # only keys of this type (Redis 6.0 or later). The server looks each key up, which takes longer.
-        options = ("MATCH", pattern, "TYPE", kind, "COUNT", 2000)
+    patterns = each_pattern(match)
+
+    def options_for(pattern: str) -> tuple[str | bytes | int, ...]:
+        if (
+            kind
+        ):  # only keys of this type (Redis 6.0 or later). The server looks each key up, which takes longer.
+            return "MATCH", pattern_bytes(pattern), "TYPE", kind, "COUNT", 2000
+        # A pattern might match few keys, so use a higher COUNT. A server checks 10,000 keys in about a millisecond.
+        return ("COUNT", size) if pattern == "*" else ("MATCH", pattern_bytes(pattern), "COUNT", 10_000)
 
     async def process(node: Primary, keys: list[bytes], semaphore: asyncio.Semaphore) -> None:
         try:
@@ -48,12 +50,22 @@ async def for_each_batch(
 
     async def scan(node: Primary) -> None:
         semaphore = asyncio.Semaphore(_CONCURRENCY)
+        earlier: set[bytes] = set()  # the keys of earlier patterns, which a later one can match too
+        for pattern in patterns:
+            await scan_pattern(node, pattern, earlier, semaphore)
+
+    async def scan_pattern(
+        node: Primary, pattern: str, earlier: set[bytes], semaphore: asyncio.Semaphore
+    ) -> None:
+        options = options_for(pattern)
         recent: dict[bytes, None] = {}  # an ordered set of the most recent keys
         batch: list[bytes] = []
         cursor = b"0"
         while True:
             cursor, keys = await node.client.call("SCAN", cursor, *options)
-            new_keys = [key for key in dict.fromkeys(keys) if key not in recent]
+            new_keys = [key for key in dict.fromkeys(keys) if key not in recent and key not in earlier]
+            if pattern != patterns[-1]:
+                earlier.update(new_keys)
             recent |= dict.fromkeys(new_keys)
             if len(recent) > 8 * size:
                 recent = dict.fromkeys(list(recent)[-2 * size :])

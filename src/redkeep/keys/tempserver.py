@@ -269,8 +269,8 @@ def _unknown_format(folder: Path, engine: Engine, load: LoadOptions) -> LoadFail
         with contextlib.suppress(OSError, DamagedRdb), local_file(folder / name) as content:
             # The checksum of a snapshot can be followed by the script of ``backup/expired.py``.
             tail = content.read(max(0, content.size - _SCRIPT_BYTES), _SCRIPT_BYTES)
-            if (at := tail.rfind(b"*5\r\n$4\r\nEVAL\r\n")) >= 0:
-                content.size -= len(tail) - at
+            if (at := tail.rfind(b"\r\n$4\r\nEVAL\r\n")) >= 0:
+                content.size -= len(tail) - tail.rfind(b"*", 0, at)
             rdb = read_start(content)
             highest = engine.reads_rdb_of(Engine(rdb.flavor, Version(0)))
             if (

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from redkeep.messages import tr
+from redkeep.model.keys.typedpatterns import Patterns
 
 SLOTS = 16384
 
@@ -33,11 +34,14 @@ def key_slots(keys: Sequence[bytes]) -> list[int]:
     return [crc_hqx(key, 0) % SLOTS for key in keys]
 
 
-def pattern_slot(pattern: str) -> int | None:
+def pattern_slot(pattern: Patterns) -> int | None:
     """Returns the slot of all keys that match a glob pattern, or ``None`` if they might be in different slots.
 
     The slot is known if the pattern has no wildcard, or has a hash tag before its first wildcard.
     """
+    if not isinstance(pattern, str):
+        slots = set(map(pattern_slot, pattern))
+        return slots.pop() if len(slots) == 1 else None
     prefix = re.split(r"[*?[\\]", pattern, maxsplit=1)[0]
     fixed = prefix == pattern or re.match(r"[^{]*\{[^}]+\}", prefix)
     return key_slot(prefix.encode()) if prefix and fixed else None

@@ -97,6 +97,22 @@ def test_a_prefix_overwrites_no_key_unless_asked_to(site, server):
     assert server.get("old:cart:4") == "mine"
 
 
+@pytest.mark.safety
+def test_several_patterns_restore_each_of_their_keys_once(site, server):
+    for name in ("a", "b", "other"):
+        fill(server, name, 100)
+    command = ("restore", back_up(site), "--keys", "a:*", "--keys", "b:*", "--keys", "a:1*", "--yes")
+    server.flushall()
+    server.set("b:1", "newer")
+    result = site.run(*command).ok()
+    assert "200 keys" in result.stdout
+    assert (server.dbsize(), server.get("b:1")) == (200, "x" * 10)
+    undo(site, result)
+    assert server.get("b:1") == "newer"
+    assert site.run(*command, "--prefix", "old:", "--json").ok().json["keys"] == 200
+    assert len(server.keys("old:[ab]:*")) == len(server.keys("old:*")) == 200
+
+
 def test_expired_keys_are_counted_and_can_be_brought_back(site, server):
     fill(server, "sess", 20)
     other = redis.Redis(port=site.port, password=site.password(), db=3)

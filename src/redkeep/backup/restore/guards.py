@@ -20,6 +20,7 @@ from redkeep.messages import tr
 from redkeep.messages.lists import all_of
 from redkeep.model.advice import Run
 from redkeep.model.events import Approve, Emit, Note, confirm, question
+from redkeep.model.keys.typedpatterns import patterns_text
 from redkeep.wire import replies
 
 #: After the deletion, ``apply`` would let applications use the incomplete keys.
@@ -47,7 +48,7 @@ async def confirm_restore(
         renamed = tr(", and add the prefix {prefix}", prefix=options.prefix) if options.prefix else ""
         text = tr(
             "restore the keys that match {pattern} from {when} into {name}{renamed}?",
-            pattern=options.match,
+            pattern=patterns_text(options.match),
             when=when,
             name=name,
             renamed=renamed,
@@ -194,7 +195,7 @@ class Guards:
             )
             # With a pattern, this has the exit status of "no key matches".
             raise (RedkeepError if options.match else RefusedError)(
-                what.format(pattern=options.match, count=stored),
+                what.format(pattern=patterns_text(options.match), count=stored),
                 where=tr("the backup of {time}", time=local_time(self.chosen.time)),
                 next=tr("to restore them with a new time to live, {advice}", advice=KEEP_EXPIRED),
             )

@@ -17,7 +17,13 @@ from redkeep.keys.comparing import Difference
 from redkeep.messages import tr
 from redkeep.messages.lists import all_of
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.keys.typedpatterns import prefix_as_pattern
+from redkeep.model.keys.typedpatterns import (
+    Patterns,
+    each_pattern,
+    keys_options,
+    patterns_of,
+    prefix_as_pattern,
+)
 from redkeep.model.modules.installed import LoadedModule
 from redkeep.model.state.requests import RestoreRequest
 from redkeep.model.values import Value
@@ -35,8 +41,8 @@ class RestoreOptions(Value):
     id: str
     #: a Unix time; if set, the data of that second is restored instead of a backup with an ID
     second: int | None
-    #: if not empty, only keys that match this pattern are restored
-    match: str
+    #: if not empty, only keys that match are restored
+    match: Patterns
     #: added to the name of each restored key
     prefix: str
     #: another deployment to restore into: its parsed deployment file, and the path of that file
@@ -65,6 +71,8 @@ class RestoreOptions(Value):
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> RestoreOptions:
         known = {name: value for name, value in document.items() if name in cls.__annotations__}
+        if isinstance(known.get("match"), list):
+            known["match"] = tuple(known["match"])
         return cls(**known | dict.fromkeys(_LOCAL, cast(Any, None)))
 
     def repeats(self, about: Mapping[str, Any], origin: str) -> bool:
@@ -97,13 +105,15 @@ class RestoreOptions(Value):
     @property
     def choice_of_keys(self) -> list[str]:
         """The words of a command that restores the same keys in the same way."""
-        words = ["--keys", self.match] * bool(self.match) + ["--prefix", self.prefix] * bool(self.prefix)
+        words = keys_options(self.match) + ["--prefix", self.prefix] * bool(self.prefix)
         return words + ["--replace"] * self.replace + ["--allow-eviction"] * self.allow_eviction
 
     @property
-    def pattern(self) -> str:
+    def pattern(self) -> Patterns:
         """The pattern that matches the restored keys, including their prefix."""
-        return prefix_as_pattern(self.prefix) + (self.match or "*")
+        return patterns_of(
+            [prefix_as_pattern(self.prefix) + each for each in each_pattern(self.match or "*")]
+        )
 
 
 class RestorePlan(Value):

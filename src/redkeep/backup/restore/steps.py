@@ -32,6 +32,7 @@ from redkeep.keys.saving import save_snapshots
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.events import Approval, Emit, Note
+from redkeep.model.keys.typedpatterns import patterns_text
 from redkeep.model.state.requests import RestoreRequest
 from redkeep.planning.backup.restore import filled_fields
 from redkeep.run.waiting import Pending, wait_or_fail
@@ -132,7 +133,7 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
         await end_filled(target, place, result, plan.owner, emit, on_disk=copied.on_disk)
     elif not options.out:
         await save_snapshots(target, emit)
-        place.journal(_journal_line(result, options.pattern))
+        place.journal(_journal_line(result, patterns_text(options.pattern)))
     return result
 
 

@@ -10,12 +10,11 @@ import typer
 from redkeep.cli import keptreport
 from redkeep.cli.commandline import Group
 from redkeep.cli.inputs import load_spec
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption, chosen_keys
 from redkeep.cli.output import CommandLineError, show
 from redkeep.cli.running import INCOMPLETE, run
 from redkeep.messages import tr
 from redkeep.model.advice import SUBJECT, Run
-from redkeep.model.keys.typedpatterns import from_argument
 
 
 class _ListByDefault(Group):
@@ -41,8 +40,10 @@ IdsArgument = Annotated[
 ]
 AllOption = Annotated[bool, typer.Option("--all", help="All copies that 'redkeep status' reports.")]
 KeysOption = Annotated[
-    str,
-    typer.Option("--keys", metavar="PATTERN", help="Only keys that match this pattern, such as 'order:*'."),
+    list[str] | None,
+    typer.Option(
+        "--keys", metavar="PATTERN", help="Only keys that match this pattern, such as 'order:*'. Repeatable."
+    ),
 ]
 AllKeysOption = Annotated[
     bool,
@@ -77,7 +78,7 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
 def show_(
     ids: IdsArgument = None,
     all_: AllOption = False,
-    keys: KeysOption = "*",
+    keys: KeysOption = None,
     all_keys: AllKeysOption = False,
     limit: int = typer.Option(20, "--limit", help="Number of keys to print. 0 and --json print all.", min=0),
     server: ServerOption = None,
@@ -91,10 +92,12 @@ def show_(
     The old files are downloaded to this computer, and loaded into a temporary server. That needs as much memory as
     the keys of one shard. Nothing on the hosts is changed.
     """
-    chosen, spec = _chosen("show", ids, all_, keys), load_spec(file)
+    chosen, spec = _chosen("show", ids, all_), load_spec(file)
     from redkeep.kept import recovery
 
-    request = recovery.Request(chosen, from_argument(keys), server, all_keys=all_keys)
+    request = recovery.Request(
+        chosen, chosen_keys(keys or ["*"], "redkeep kept show"), server, all_keys=all_keys
+    )
     result = run(lambda approve, emit: recovery.show(spec, file, request, approve=approve, emit=emit))
     show(result, json, lambda _: keptreport.differences_text(result, request, limit))
     return 0 if result.complete else INCOMPLETE
@@ -104,7 +107,7 @@ def show_(
 def restore(
     ids: IdsArgument = None,
     all_: AllOption = False,
-    keys: KeysOption = "*",
+    keys: KeysOption = None,
     all_keys: AllKeysOption = False,
     replace: bool = typer.Option(
         False, "--replace", help="Also overwrite keys that have another value or expiry now. Needs one ID."
@@ -122,11 +125,16 @@ def restore(
     Applications can keep running. The command refuses if a server
     has too little memory left, so that no other key is evicted.
     """
-    chosen, spec = _chosen("restore", ids, all_, keys), load_spec(file)
+    chosen, spec = _chosen("restore", ids, all_), load_spec(file)
     from redkeep.kept import recovery
 
     request = recovery.Request(
-        chosen, from_argument(keys), server, replace, all_keys, is_selection="--keys" in SUBJECT.get().options
+        chosen,
+        chosen_keys(keys or ["*"], "redkeep kept restore"),
+        server,
+        replace,
+        all_keys,
+        is_selection="--keys" in SUBJECT.get().options,
     )
     result = run(
         lambda approve, emit: recovery.restore(spec, file, request, approve=approve, emit=emit), yes=yes
@@ -179,14 +187,10 @@ def dismiss(
     show(result, json, keptreport.dismissed_text)
 
 
-def _chosen(command: str, ids: list[str] | None, all_: bool, keys: str = "*") -> list[str]:
+def _chosen(command: str, ids: list[str] | None, all_: bool) -> list[str]:
     where = f"redkeep kept {command}"
     if bool(ids) == all_:
         raise CommandLineError(
             tr("give either the ID of a kept copy or --all"), where=where, next=Run("kept list")
-        )
-    if not keys:
-        raise CommandLineError(
-            tr("the pattern of --keys is empty"), where=where, next=tr("give one, such as 'order:*'")
         )
     return ids or []

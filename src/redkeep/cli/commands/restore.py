@@ -12,7 +12,7 @@ import typer
 
 from redkeep.cli.datafiles import refuse_data_files
 from redkeep.cli.inputs import load_spec
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, OwnerOption, YesOption
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, OwnerOption, YesOption, chosen_keys
 from redkeep.cli.output import clean, err, out, out_json, wrapped
 from redkeep.cli.restorereport import restore_lines
 from redkeep.cli.running import run
@@ -45,12 +45,12 @@ def restore(
         "+08:00.",
     ),
     owner: OwnerOption = "",
-    keys: str = typer.Option(
-        "",
+    keys: list[str] | None = typer.Option(
+        None,
         "--keys",
         metavar="PATTERN",
         help="Restore only keys that match this pattern, such as 'cart:*'. Other keys stay as they are, also "
-        "matching keys that are not in the backup. Default: all keys.",
+        "matching keys that are not in the backup. Default: all keys. Repeatable.",
     ),
     prefix: str = typer.Option(
         "",
@@ -151,9 +151,9 @@ def restore(
             where="redkeep restore",
             next=tr("leave {option} out", option=option),
         )
-    if output and (output.exists() or not os.access(output.parent, os.W_OK)):
+    if output and not os.access(output.parent, os.W_OK):
         raise UsageError(
-            tr("the file exists, or its folder is not writable"),
+            tr("the file's folder is not writable"),
             where=str(output),
             next=tr("name another file"),
         )
@@ -162,9 +162,9 @@ def restore(
         moment = datetime.fromtimestamp(point_in_time, UTC)
         err(tr("--at means {local} ({moment2:%H:%M:%S} UTC)", local=moment.astimezone(), moment2=moment))
     other_deployment = (load_spec(into), into) if into else None
-    keys, prefix = from_argument(keys), from_argument(prefix, is_pattern=False)
+    match, prefix = chosen_keys(keys or [], "redkeep restore"), from_argument(prefix, is_pattern=False)
     options = RestoreOptions(
-        *(backup_id, point_in_time, keys, prefix, other_deployment, output, server),
+        *(backup_id, point_in_time, match, prefix, other_deployment, output, server),
         expired_lifetime_ms=_lifetime_ms(keep_expired),
         replace=replace,
         allow_eviction=allow_eviction,

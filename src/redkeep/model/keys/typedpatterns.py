@@ -8,8 +8,31 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
+
+#: One glob pattern, or several. A key matches if it matches any of them.
+type Patterns = str | tuple[str, ...]
 
 _BYTE = rb"\\x([0-9a-fA-F]{2})"
+
+
+def patterns_of(patterns: Sequence[str]) -> Patterns:
+    """Returns the simplest form, so that all keys are always ``"*"``."""
+    different = ("*",) if "*" in patterns else tuple(dict.fromkeys(patterns))
+    return different if len(different) > 1 else "".join(different)
+
+
+def each_pattern(patterns: Patterns) -> tuple[str, ...]:
+    return (patterns,) if isinstance(patterns, str) else patterns
+
+
+def patterns_text(patterns: Patterns) -> str:
+    return ", ".join(each_pattern(patterns))
+
+
+def keys_options(patterns: Patterns) -> list[str]:
+    """Returns the words of a command that chooses these keys."""
+    return [word for pattern in each_pattern(patterns) if pattern for word in ("--keys", pattern)]
 
 
 def from_argument(argument: str, *, is_pattern: bool = True) -> str:

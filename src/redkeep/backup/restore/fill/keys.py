@@ -17,11 +17,11 @@ from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.moduledata import module_types, types_outside_keys
 from redkeep.keys.newer import warn_if_untested
-from redkeep.keys.primaries import Primaries
+from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.tempserver import Binary, TemporaryServer, free_memory
 from redkeep.messages import tr
 from redkeep.model.events import Emit
-from redkeep.model.keys.typedpatterns import pattern_bytes, prefix_bytes
+from redkeep.model.keys.typedpatterns import Patterns, each_pattern, pattern_bytes, prefix_bytes
 from redkeep.run.progress import ProgressMeter
 
 
@@ -158,13 +158,17 @@ class Part:
 async def _add_prefix(source: Primaries, options: RestoreOptions) -> None:
     """Renames the matching keys in the temporary servers. First deletes other keys that match ``options.pattern``."""
     prefix = prefix_bytes(options.prefix)
-    finding = [("KEYS", pattern_bytes(each)) for each in (options.match, options.pattern)]
+
+    async def matching(node: Primary, patterns: Patterns) -> set[bytes]:
+        found = await node.client.all([("KEYS", pattern_bytes(each)) for each in each_pattern(patterns)])
+        return {key for keys in found for key in keys}
+
     for database in source.databases:
         await source.select(database)
         for node in source.nodes:
-            keys, prefixed = await node.client.all(finding)
-            await node.client.all([("UNLINK", key) for key in set(prefixed) - set(keys)])
+            keys, prefixed = await matching(node, options.match), await matching(node, options.pattern)
+            await node.client.all([("UNLINK", key) for key in prefixed - keys])
             # Rename long keys first: the new name of one key may be the old name of a longer one.
-            keys.sort(key=len, reverse=True)
+            ordered = sorted(keys, key=len, reverse=True)
             # RENAME fails for a key that has expired meanwhile, so errors are ignored.
-            await node.client.pipeline([("RENAME", key, prefix + key) for key in keys])
+            await node.client.pipeline([("RENAME", key, prefix + key) for key in ordered])
