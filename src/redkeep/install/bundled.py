@@ -131,6 +131,13 @@ async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed
     return _installed(program, str(await condaforge.fetch(program, note)))
 
 
+async def reader_of(writer: Engine, note: Notify) -> Installed | None:
+    """Returns the newest server of the same flavor that reads all data of ``writer``. Downloads it if necessary."""
+    programs = _servers(EngineRequest(writer.flavor, "bundled"), os.uname().machine)
+    program = next((each for each in programs if _engine(each).loads_from(writer)), None)
+    return _installed(program, str(await condaforge.fetch(program, note))) if program else None
+
+
 async def newest_on(host: Host, facts: HostFacts, flavor: Flavor, note: Notify) -> str:
     """Returns the path of the newest server of this flavor on the host, for a temporary server. Raises ``EngineError``."""
     if host.is_local:

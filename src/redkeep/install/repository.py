@@ -19,7 +19,7 @@ from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.model.engine import pgpkey
 from redkeep.model.engine.process import Package
-from redkeep.model.engine.repository import PUBLISHED_KEYS, Repository, key_file
+from redkeep.model.engine.repository import PUBLISHED_KEYS, Repository, is_maintained, key_file
 from redkeep.model.engine.versions import Engine, EngineRequest, Installed, Version
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.topology import HostFacts
@@ -117,7 +117,8 @@ async def probe(job: Installation, *, download: bool) -> tuple[Repository, str]:
     flavor, platform = request.flavor, files.platform(request, facts)
     if not (facts.root and facts.systemd):
         raise job.failure(tr("`source: repository` needs root and systemd on {host}", host=job.host.name))
-    if not platform:
+    is_new = not known.key(flavor, facts.family)
+    if not platform or (is_new and not is_maintained(flavor, facts.system, facts.system_version)):
         raise job.failure(tr("there is no official repository for {system}", system=job.system))
     key = known.key(flavor, facts.family)
     if not key or (known.accepted and not {*pgpkey.fingerprints(key)} <= {*known.accepted}):

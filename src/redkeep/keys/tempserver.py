@@ -39,6 +39,7 @@ _SOCKET, LOG = "engine.sock", "log"
 _TIMEOUT_SECONDS = 6 * 3600.0
 _MIB = 1 << 20
 _SCRIPT_BYTES = 8192
+_BAD_LISTPACK = re.compile(r"listpack integrity check failed", re.IGNORECASE)
 #: If loading fails, the server checks the file and logs the exact offset of the error in this form. An earlier log
 #: line has an offset too, but it can be wrong by 2 MB (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
 _ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
@@ -65,6 +66,8 @@ class Binary:
     engine: Engine
     #: the lines of a node's modules.conf on this machine (``load_lines`` in model/modules/installed.py)
     modules: tuple[str, ...] = ()
+    #: whether Redkeep has chosen it, and may take another bundled one
+    is_chosen: bool = False
 
 
 async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") -> Binary:
@@ -74,7 +77,7 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
     """
     if path is None:
         build = await bundled.on_this_computer(lambda text: emit(Note(text)), flavor)
-        return Binary(Path(build.server), build.engine)
+        return Binary(Path(build.server), build.engine, is_chosen=True)
     # Do not resolve links: redis-server can link to redis-check-rdb, and the name decides what the program does.
     path = path.expanduser().absolute()  # noqa: ASYNC240
     hint = tr("give the path of a redis-server with --server PATH")
@@ -235,6 +238,33 @@ async def run_temporary_server(
 
     Raises ``LoadFailed`` if it cannot load the data, and ``EngineError`` if it does not start at all.
     """
+    async with contextlib.AsyncExitStack() as stack:
+        try:
+            server = await stack.enter_async_context(_running(folder, binary, load, emit))
+        except _Misread as failed:
+            other = (
+                await bundled.reader_of(failed.writer, lambda text: emit(Note(text)))
+                if binary.is_chosen
+                else None
+            )
+            if other is None:
+                raise
+            server = await stack.enter_async_context(
+                _running(folder, Binary(Path(other.server), other.engine), load, emit)
+            )
+        yield server
+
+
+class _Misread(LoadFailed):
+    """The file is sound, but this release lays out some of its values in another way."""
+
+    writer: Engine
+
+
+@contextlib.asynccontextmanager
+async def _running(
+    folder: Path, binary: Binary, load: LoadOptions, emit: Emit
+) -> AsyncIterator[TemporaryServer]:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         (folder / _SOCKET).unlink(missing_ok=True)
@@ -247,7 +277,8 @@ async def run_temporary_server(
                     await _wait_until_loaded(server, emit)
                 except LoadFailed as failed:
                     raise (
-                        await asyncio.to_thread(_unknown_format, folder, binary.engine, load) or failed
+                        await asyncio.to_thread(_unknown_format, folder, binary.engine, load, failed)
+                        or failed
                     ) from None
                 yield server
         finally:
@@ -262,7 +293,7 @@ async def run_temporary_server(
         os.close(descriptor)
 
 
-def _unknown_format(folder: Path, engine: Engine, load: LoadOptions) -> LoadFailed | None:
+def _unknown_format(folder: Path, engine: Engine, load: LoadOptions, failed: LoadFailed) -> LoadFailed | None:
     """Returns the error for a snapshot that is in a format which this engine lacks. The log's words do not decide that."""
     names = ("appendonly.aof", "appendonlydir/appendonly.aof", "appendonlydir/base.rdb")
     for name in names if load.aof else ("dump.rdb",):
@@ -284,6 +315,12 @@ def _unknown_format(folder: Path, engine: Engine, load: LoadOptions) -> LoadFail
                 and (rdb := read_rdb(content, find_suspects=False)).unknown_code is not None
             ):
                 unknown = rdb.problem
+            elif (writer := rdb.writer) and engine.misreads(writer) and _BAD_LISTPACK.search(failed.reason):
+                hint = tr("use the server that wrote it, or a later one: --server PATH")
+                why = engine.why_misread(writer)
+                misread = _Misread(why, where=SERVER_TITLE, next=hint, offset=None, reason=why)
+                misread.writer = writer
+                return misread if rdb.reached_end and not rdb.problem else None
             else:
                 return None
             what = tr(

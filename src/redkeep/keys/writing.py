@@ -8,6 +8,7 @@ from typing import Any
 
 from redkeep.errors import WireError
 from redkeep.keys.datafiles.checksum import crc64
+from redkeep.keys.entrysizes import may_have_such_value
 from redkeep.keys.newer import LAST_COMMON_TYPE
 from redkeep.keys.values import (
     ELEMENT_EXPIRY,
@@ -42,7 +43,9 @@ def payload_for(payload: bytes, source: Engine, targets: Sequence[Engine]) -> by
     A server rejects a payload of a newer RDB version. If the payload's type (its first byte) has the same format in
     both versions, it is enough to change the payload's version number.
     """
-    if all(target.loads_from(source) for target in targets):
+    if any(target.misreads(source) for target in targets) and may_have_such_value(payload):
+        return None
+    if all(target.reads_format_of(source) for target in targets):
         return payload
     version = min(target.reads_rdb_of(source) for target in targets)
     return with_rdb_version(payload, version) if payload[0] <= LAST_COMMON_TYPE else None

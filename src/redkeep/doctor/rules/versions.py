@@ -165,7 +165,11 @@ def versions_mixed(checkup: Checkup) -> Iterator[FindingDraft]:
             newest = max(
                 (view.engine for _, view in checkup.servers), key=lambda e: (e.rdb_version, e.version)
             )
-            fits = bundled.expected(EngineRequest(newest.flavor, "bundled")).loads_from(newest)
+            ready = bundled.expected(EngineRequest(newest.flavor, "bundled"))
+            engines = [view.engine for _, view in checkup.servers]
+            if any(map(newest.misreads, engines)):
+                newest = newest.mended
+            fits = ready.version >= newest.version and all(map(ready.loads_from, engines))
             keys = "source: bundled" if fits else f"version: {newest.version}"
             line = f"engine: {{flavor: {newest.flavor}, {keys}}}"
             fix = tr("write `{line}` into the deployment file, then: {apply}", line=line, apply=Run("apply"))

@@ -141,11 +141,18 @@ class Rdb:
         return self.aux.get("valkey-ver") or self.aux.get("redis-ver") or ""
 
     @property
+    def writer(self) -> Engine | None:
+        """The release that wrote the file, if the file records it."""
+        version = re.match(r"(\d{1,4})\.(\d{1,4})\.(\d{0,4})", self.written_by)
+        flavor: Literal["redis", "valkey"] = "valkey" if "valkey-ver" in self.aux else "redis"
+        return (
+            Engine(flavor, Version(*(int(number or 0) for number in version.groups()))) if version else None
+        )
+
+    @property
     def is_of_tested_series(self) -> bool:
         """False if a series that no test has run wrote the file, which can then have unknown commands too."""
-        version = re.fullmatch(r"(\d{1,4})\.(\d{1,4})\..*", self.written_by)
-        flavor: Literal["redis", "valkey"] = "valkey" if "valkey-ver" in self.aux else "redis"
-        return not version or Engine(flavor, Version(int(version[1]), int(version[2]))).is_tested
+        return not self.writer or self.writer.is_tested
 
     @property
     def suitable_server(self) -> str:

@@ -18,7 +18,7 @@ from redkeep.model.engine.versions import Engine, Flavor, newest_tested
 from redkeep.model.values import Value
 
 #: When the tables were last compared with their sources. ``_NEWEST_KNOWN`` in versions.py says which series they cover.
-TABLE_DATE = date(2027, 1, 3)
+TABLE_DATE = date(2027, 1, 9)
 
 #: A release line: major and minor version.
 ReleaseLine = tuple[int, int]
@@ -83,6 +83,7 @@ class Vulnerability(Value):
 _BY_SCRIPT = tr("anyone with permission to run a script can run code on the host")
 _BY_RESTORE = tr("a client that may use Redis's command RESTORE can run code on the host")
 _BY_PUBLISH = tr("a client that publishes a message of 4 GB can overwrite the server's memory")
+_OTHER_LAYOUT = tr("it cannot load values of three sizes from other releases")  # see entrylayouts.py
 #: The security releases of May 2026. Valkey withdrew 8.0.8. Redis 8.8 and Valkey 9.1 came after them.
 _MAY_2026: dict[Flavor, dict[ReleaseLine, int]] = {
     "redis": {(6, 2): 22, (7, 2): 14, (7, 4): 9, (8, 2): 6, (8, 4): 3, (8, 6): 3},
@@ -172,6 +173,11 @@ VULNERABILITIES = (
         {"valkey": {(7, 2): 16, (8, 0): 13, (8, 1): 12, (9, 0): 8, (9, 1): 4}},
     ),
     Vulnerability(
+        "CVE-2026-125939",
+        tr("a client with permission to debug scripts can run commands with another client's rights"),
+        {"valkey": _VALKEY_DECEMBER_2026},
+    ),
+    Vulnerability(
         "CVE-2026-125940",
         tr("a client with permission to run RESTORE can read and overwrite other users' keys"),
         {"valkey": _VALKEY_DECEMBER_2026},
@@ -233,6 +239,17 @@ VULNERABILITIES = (
         cluster=True,
         since=(7, 2),
     ),
+    # The notes of 8.12.2 give no numbers, and do not say whether older series have these two.
+    *(
+        _minor(name, what, "redis", {(8, 12): 2})
+        for name, what in (
+            (
+                "Redis-2026-12-08-debugger",
+                tr("a client with permission to debug scripts can run commands with another client's rights"),
+            ),
+            ("Redis-2026-12-08-sentinel", tr("a forged hello message can add lines to a Sentinel's file")),
+        )
+    ),
     # Debian's changelog of Valkey 9.1.2-1 gives only their numbers.
     *(
         _minor(name, tr("it lacks further security fixes"), "valkey", {(9, 1): 2})
@@ -246,6 +263,28 @@ VULNERABILITIES = (
         {(9, 1): 2},
     ),
     _minor("Valkey-4381", tr("a stream can lose entries"), "valkey", {(9, 1): 2}),
+    _minor("Valkey-4819", _OTHER_LAYOUT, "valkey", {(9, 1): 3}),
+    _minor("Redis-16109", _OTHER_LAYOUT, "redis", {(8, 8): 5, (8, 10): 4}),
+    _minor(
+        "Redis-16153",
+        tr("with statistics of keys or hash slots, ZRANGESTORE can corrupt the server's memory"),
+        "redis",
+        {(8, 6): 9, (8, 8): 5, (8, 10): 4},
+    ),
+    Vulnerability(
+        "Redis-16307",
+        tr("with more than 1,024 connections, new TLS connections can hang"),
+        {"redis": {(8, 2): 12, (8, 4): 9, (8, 6): 9, (8, 8): 5, (8, 10): 4, (8, 12): 1}},
+        tls=True,
+        since=(8, 2),
+        minor=True,
+    ),
+    _minor(
+        "Redis-2026-12-08",
+        tr("waiting commands of a deleted user can run with the rights of the user default"),
+        "redis",
+        {(8, 2): 13, (8, 4): 10, (8, 6): 10, (8, 8): 6, (8, 10): 5, (8, 12): 2},
+    ),
     _minor("Redis-10068", tr("a stream can lose entries"), "redis", {(6, 2): 7}),
     _minor(
         "Redis-10160", tr("scripts can write although too few replicas are connected"), "redis", {(6, 2): 7}

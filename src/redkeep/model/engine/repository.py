@@ -24,6 +24,8 @@ _CODENAMES = {
     "ubuntu2404": "noble",
     "ubuntu2604": "resolute",
 }
+#: Valkey builds no packages for these any more.
+_DROPPED = ("debian11",)
 #: The ID of os-release -> the start of Valkey's folder for it
 _RPM_SYSTEMS = {"rocky": "rocky", "almalinux": "alma", "rhel": "el", "ol": "el", "centos": "el"}
 
@@ -37,6 +39,11 @@ def platform_of(flavor: str, system: str, version: str) -> str:
     if system in _RPM_SYSTEMS and major.isdecimal() and int(major) >= 8:
         return (_RPM_SYSTEMS[system] if flavor == "valkey" else "rockylinux") + major
     return name if (flavor, name) == ("valkey", "amzn2023") else ""
+
+
+def is_maintained(flavor: str, system: str, version: str) -> bool:
+    """Whether the makers publish new releases for a system. A deployment that has their repository there keeps it."""
+    return platform_of(flavor, system, version) not in ("", *_DROPPED)
 
 
 def key_file(flavor: str, family: str) -> str:

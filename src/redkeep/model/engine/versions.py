@@ -15,6 +15,7 @@ from typing import Literal
 
 from redkeep.errors import EngineError
 from redkeep.messages import tr
+from redkeep.model.engine import entrylayouts
 from redkeep.model.engine.repository import Repository
 from redkeep.model.values import Value
 
@@ -40,8 +41,12 @@ class Version(Value):
             )
         return cls(int(match[1]), int(match[2]), int(match[3] or 0))
 
+    @property
+    def numbers(self) -> tuple[int, int, int]:
+        return self.major, self.minor, self.patch
+
     def __lt__(self, other: Version) -> bool:
-        return (self.major, self.minor, self.patch) < (other.major, other.minor, other.patch)
+        return self.numbers < other.numbers
 
     def __str__(self) -> str:
         return f"{self.major}.{self.minor}.{self.patch}"
@@ -219,10 +224,30 @@ class Engine(Value):
         return next(number for since, number in _RDB_VERSIONS[self.flavor] if self.version >= since)
 
     def loads_from(self, other: Engine) -> bool:
-        """Whether a replica with this engine can do a full sync from a primary with the ``other`` engine.
+        """Whether this engine reads all data of the ``other`` one: from its files, and in a full sync."""
+        return self.reads_format_of(other) and not self.misreads(other)
 
-        For example, Redis 7.0 cannot sync from Valkey 9 or Redis 7.2 (tested).
-        """
+    def misreads(self, other: Engine) -> bool:
+        """Whether this release takes some values of the ``other`` one for damage (``entrylayouts.py``)."""
+        return entrylayouts.misreads(
+            (self.flavor, self.version.numbers), (other.flavor, other.version.numbers)
+        )
+
+    def why_misread(self, other: Engine) -> str:
+        return tr(
+            "{engine} crashes on a value of {size:,} bytes in a stream or a list that {other} has written",
+            engine=self.name,
+            size=entrylayouts.VALUE_SIZES[0],
+            other=other.name,
+        )
+
+    @property
+    def mended(self) -> Engine:
+        """The first release from this one on that misreads no other."""
+        return Engine(self.flavor, Version(*entrylayouts.first_mended(self.flavor, self.version.numbers)))
+
+    def reads_format_of(self, other: Engine) -> bool:
+        """Like ``loads_from``, but judges only the series. For example, Redis 7.0 cannot sync from Redis 7.2 (tested)."""
         if not other.is_known:
             return self.flavor == other.flavor and self.series >= other.series
         return other.rdb_version <= self.reads_rdb_of(other)
@@ -249,6 +274,13 @@ class Engine(Value):
 
     def __str__(self) -> str:
         return f"{self.flavor} {self.version}"
+
+
+def against_package(name: str, installed: str, offered: str) -> str:
+    """Returns why the ``offered`` version of a server's package cannot take over the data, or an empty string."""
+    flavor: Flavor = "valkey" if "valkey" in name else "redis"
+    old, new = (Engine(flavor, Version.parse(text.rpartition(":")[2])) for text in (installed, offered))
+    return new.why_misread(old) if new.misreads(old) else ""
 
 
 def newest_tested(flavor: Flavor) -> Engine:

@@ -34,7 +34,9 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
                         host=host,
                     ),
                     where=f"hosts: {host} ({engine}), {other} ({newer})",
-                    next=tr(
+                    next=tr("use one version on all hosts: {engine} or later", engine=newer.mended.name)
+                    if engine.reads_format_of(newer)
+                    else tr(
                         "use one version on all hosts, for example engine: {{flavor: {flavor}, source: bundled}}",
                         flavor=newer.flavor,
                     ),

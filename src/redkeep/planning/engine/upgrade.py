@@ -18,7 +18,7 @@ from redkeep.model.engine.versions import Engine, EngineRequest, Installed
 from redkeep.model.grouping import by_key
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
-from redkeep.model.updates.packageversions import version_matches
+from redkeep.model.updates.packageversions import series_of, version_matches
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.modules.running import awaits_modules
 from redkeep.planning.placement.assignment import host_of
@@ -149,6 +149,15 @@ def one_way_note(desired: Desired, observed: Observed) -> str:
     return ""
 
 
+def choose_mended(engine: Engine) -> str:
+    """The advice in place of a release that would misread the data."""
+    mended = engine.mended
+    line = (
+        f'engine: {{flavor: {mended.flavor}, source: tarball, version: "{series_of(str(mended.version))}"}}'
+    )
+    return tr("choose {engine} or later, as in `{line}`; nothing was changed", engine=mended.name, line=line)
+
+
 def check_upgrade(desired: Desired, observed: Observed) -> None:
     """Raises ``RefusedError`` if the new engine cannot load the existing data.
 
@@ -158,6 +167,12 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
         view = observed.views.get(node.name)
         if view is None or _same_version(view.engine, node.engine) or node.engine.loads_from(view.engine):
             continue
+        if node.engine.reads_format_of(view.engine):
+            raise RefusedError(
+                node.engine.why_misread(view.engine),
+                where=tr("{node}: engine in the deployment file", node=node.name),
+                next=choose_mended(node.engine),
+            )
         raise RefusedError(
             tr(
                 "{engine} cannot load the data of {running}: it reads snapshots up to RDB version "

@@ -9,6 +9,7 @@ from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.engine.process import Package
+from redkeep.model.engine.versions import against_package
 from redkeep.model.restarts.upkeep import Refusal
 from redkeep.model.updates.fixes import DueRestart
 from redkeep.model.updates.packageversions import newest_fix, version_matches
@@ -94,6 +95,8 @@ def due_on(signs: Signs, policy: Policy, rejected: Collection[str]) -> Due:
         against = against_fix(signs, policy)
         if policy.pinned and not version_matches(policy.pinned, fix):
             against = pinned_refusal()
+        if unreadable := against_package(package.name, package.version, fix):
+            against = Refusal(unreadable, Run("update"))
         what = tr("{package} {version} is available", package=package.name, version=fix)
         version = fix if is_allowed(what, against) else ""
     elif signs.unoffered and not fix:

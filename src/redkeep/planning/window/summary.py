@@ -12,7 +12,7 @@ from redkeep.messages.lists import listed
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
 from redkeep.model.engine.process import Package
-from redkeep.model.engine.repository import platform_of
+from redkeep.model.engine.repository import is_maintained
 from redkeep.model.grouping import by_key
 from redkeep.model.restarts.upkeep import Refusal, Upkeep
 from redkeep.model.state.lockholder import LockHolder
@@ -77,7 +77,7 @@ def _unsupplied(state: State, host: str, supply: Supply) -> Foreseen | None:
         if (
             (option := state.request.engine)
             and option.passed_over
-            and platform_of("valkey", facts[host].system, facts[host].system_version)
+            and is_maintained("valkey", facts[host].system, facts[host].system_version)
         ):
             return Refusal(reason, _MIRROR)
         return with_cure(reason, engine, hosts, supply.package if request.is_packaged else None)

@@ -9,7 +9,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.engine.endoflife import is_distro_package, maintained_series
 from redkeep.model.engine.process import Package
-from redkeep.model.engine.repository import platform_of
+from redkeep.model.engine.repository import is_maintained
 from redkeep.model.engine.verdict import judge, why_unmaintained
 from redkeep.model.engine.versions import Engine, Flavor, Version
 from redkeep.model.restarts.upkeep import Refusal
@@ -73,14 +73,14 @@ def source_line(running: Engine, hosts: Collection[HostFacts]) -> str:
     """Keeps the series if the makers maintain it, because the former program then still loads the data."""
     in_main = {_IN_MAIN.get(facts.system_version) if facts.system == "ubuntu" else None for facts in hosts}
     if in_main and None not in in_main:
-        fits = all(engine and engine.loads_from(running) for engine in in_main)
+        fits = all(engine and engine.reads_format_of(running) for engine in in_main)
         return "engine: {flavor: valkey, source: package}" if fits else ""
     own = series_of(str(running.version))
     choices: list[tuple[Flavor, str]] = [(running.flavor, own)]
     if running.is_tested and own not in maintained_series(running.flavor):
         choices = [(flavor, maintained_series(flavor)[0]) for flavor in ("valkey", "redis")]
     for flavor, series in choices:
-        is_published = all(platform_of(flavor, facts.system, facts.system_version) for facts in hosts)
-        if is_published and Engine(flavor, Version.parse(series)).loads_from(running):
+        is_published = all(is_maintained(flavor, facts.system, facts.system_version) for facts in hosts)
+        if is_published and Engine(flavor, Version.parse(series)).reads_format_of(running):
             return f'engine: {{flavor: {flavor}, source: repository, version: "{series}"}}'
     return ""

@@ -10,13 +10,13 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.editing import entry_line
 from redkeep.model.engine.verdict import Verdict
-from redkeep.model.engine.versions import EngineRequest
+from redkeep.model.engine.versions import Engine, EngineRequest, Version, against_package
 from redkeep.model.updates.fixes import Fix, Updates
 from redkeep.model.updates.packageversions import is_newer, newest_first, version_matches
 from redkeep.model.values import Value
 from redkeep.planning.derive import State
 from redkeep.planning.engine.record import EngineRecord
-from redkeep.planning.engine.upgrade import replaced_files
+from redkeep.planning.engine.upgrade import choose_mended, replaced_files
 from redkeep.planning.request import Request
 from redkeep.run.edits.checks import lines_of
 from redkeep.run.session import Session
@@ -54,6 +54,11 @@ async def choose(deployment: Session, state: State, updates: Updates) -> Choice:
 
 
 def _packages(deployment: Session, state: State, request: Request, fixes: tuple[Fix, ...]) -> Choice:
+    for fix in fixes:
+        if unreadable := against_package(fix.program, fix.installed, fix.available):
+            offered = Version.parse(fix.available.rpartition(":")[2])
+            hint = choose_mended(Engine(state.observation.engine_request.flavor, offered))
+            return Choice(request, obstacle=RefusedError(unreadable, where=str(deployment.file), next=hint))
     pinned = deployment.spec.engine.version
     if held := [fix for fix in fixes if pinned and not version_matches(pinned, fix.available)]:
         version = (

@@ -290,14 +290,15 @@ async def _binary(origin: Side, name: str, headers: Mapping[ShardSnapshot, _Head
 
     That is the host's own one if it reads them. For a chain it must be the version that wrote it, because another might
     ignore a command without an error. Otherwise the host gets the newest server, as the operator's computer would.
-    Modules are loaded only by the host's own program.
+    Modules are loaded only by the host's own program. A temporary server validates all values, so one that would misread
+    a value refuses the snapshot before any key is changed.
     """
     own = origin.state.installed.get(name)
     series = own and Engine(own.engine.flavor, Version(own.engine.version.major, own.engine.version.minor))
     if own and any(snapshot.modules for snapshot in headers):
         return own.server
     if own and all(
-        header.writer == series or (not snapshot.chain and own.engine.loads_from(header.writer))
+        header.writer == series or (not snapshot.chain and own.engine.reads_format_of(header.writer))
         for snapshot, header in headers.items()
     ):
         return own.server
