@@ -6,6 +6,7 @@ import shlex
 from pathlib import Path
 
 from redkeep.errors import RefusedError
+from redkeep.keys.entrysizes import key_with_such_value
 from redkeep.keys.newer import warn_if_untested
 from redkeep.keys.primaries import Primary, primaries_of
 from redkeep.messages import tr
@@ -184,7 +185,7 @@ async def _why_no_replication(sides: Sides) -> str:
         return tr("it is a Cluster")
     if not old.supports(Capability.REPLICA_NAMES):
         return tr("{engine} is too old", engine=old.name)
-    if not new.loads_from(old):
+    if not new.reads_format_of(old):
         return tr("{new} cannot read snapshots of {old}", new=new.name, old=old.name)
     if obstacle := await module_obstacle(sides):
         return obstacle
@@ -193,7 +194,11 @@ async def _why_no_replication(sides: Sides) -> str:
             "clients write with renamed commands ({commands}), which the new server would skip",
             commands=listed(renamed).upper(),
         )
-    return await replication_refusal(sides.old)
+    if refusal := await replication_refusal(sides.old):
+        return refusal
+    return (
+        new.why_misread(old) if new.misreads(old) and await key_with_such_value(sides.old_primaries) else ""
+    )
 
 
 async def check_databases(sides: Sides) -> None:
