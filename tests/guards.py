@@ -1,7 +1,7 @@
-"""Fails if the quick tests leave a decision untaken in a file that ``guards.toml`` lists.
+"""Fails if the quick tests leave a decision untaken in a guarded file: see ``guards.toml``.
 
     pytest --guards tests/unit           measures, into build/guards
-    python -m tests.guards [FILE...]     judges all listed files, or only these (backup/choosing.py)
+    python -m tests.guards [FILE...]     judges all guarded files, or only these (backup/choosing.py)
 
 A decision is a branch, an ``except`` clause, or whether a function is called. coverage.py does not see the operands of
 ``and`` and ``or``, conditional expressions, or the filters of comprehensions. Each of them needs a row in a table too.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import ast
 import json
+import re
 import shutil
 import sys
 import tempfile
@@ -22,11 +23,34 @@ import pytest
 LIST, SOURCE, DATA, TESTS = "tests/guards.toml", "src/redkeep", "build/guards", "tests/unit"
 
 
+def files_in(root, places):
+    """Returns the Python files of these folders and files, which are below ``SOURCE``."""
+    source = root / SOURCE
+    found = (file for place in places for file in (source / place).rglob("*.py"))
+    return {str(file.relative_to(source)) for file in found} | {p for p in places if p.endswith(".py")}
+
+
 def read_list(root):
-    """Returns the files of all kinds, and the exceptions."""
+    """Returns the guarded files, the exceptions for their decisions, and what is wrong with the list."""
     tables = tomllib.loads((root / LIST).read_text("utf-8"))
-    exceptions = tables.pop("exceptions", [])
-    return sorted({file for kind in tables.values() for file in kind["files"]}), exceptions
+    files, unguarded = files_in(root, tables["guarded"]), tables.get("unguarded", [])
+    faults = [
+        f"{place} does not exist" for place in tables["guarded"] if not (root / SOURCE / place).exists()
+    ]
+    for entry in unguarded:
+        faults += [
+            f"{file} is in no guarded folder, or is listed twice"
+            for file in entry["files"]
+            if file not in files
+        ]
+        files -= {*entry["files"]}
+        if not entry.get("reason", "").strip():
+            faults.append(f"{entry['files'][0]} is unguarded without a reason")
+        tests = re.findall(r"tests/[\w/]+(?:\.py)?", entry.get("reason", ""))
+        faults += [
+            f"a reason names {test}, which does not exist" for test in tests if not (root / test).exists()
+        ]
+    return sorted(files), tables.get("exceptions", []), [f"{LIST}: {fault}" for fault in faults]
 
 
 def new_coverage(folder, **options):
@@ -113,9 +137,8 @@ def decisions(text, measured):
 
 def judge(root, only=()):
     """Returns the faults, and a line with the numbers."""
-    files, exceptions = read_list(root)
-    faults = [f"{LIST}: {file} does not exist" for file in files if not (root / SOURCE / file).is_file()]
-    faults += [f"{LIST}: {file} is not listed" for file in only if file not in files]
+    files, exceptions, faults = read_list(root)
+    faults += [f"{LIST}: {file} is not guarded" for file in only if file not in files]
     if faults:
         return faults, "nothing was judged"
     if (measured := report(root, only or files)) is None:
@@ -155,4 +178,6 @@ if __name__ == "__main__":
     faults, numbers = judge(Path.cwd(), sys.argv[1:])
     print(*faults, numbers, sep="\n")
     if faults:
-        sys.exit(f"Give each untaken decision a case in {TESTS}, or an exception with its reason in {LIST}.")
+        sys.exit(
+            f"Give each untaken decision a case in {TESTS}, or list it or its file with a reason in {LIST}."
+        )

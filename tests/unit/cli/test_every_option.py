@@ -1,7 +1,10 @@
 """Rules that hold for the options of all commands, so that a new option cannot escape them."""
 
+import os
 import re
+import stat
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -140,3 +143,14 @@ def test_the_deployment_file_survives_a_slip(tmp_path: Path):
     assert run.file.read_text() == DEPLOYMENT
     run("restore", "--at", "1:00", "--at", "2:00").error(2, "--at takes one value")
     run("restore", "--keys", "").error(2, "the pattern of --keys is empty")
+
+
+@pytest.mark.parametrize(
+    ("mode", "is_refused"), [(stat.S_IFIFO, False), (stat.S_IFBLK, True), (stat.S_IFREG, True)]
+)
+def test_a_pipe_is_written_but_no_disk_and_no_file_that_cannot_be_read(
+    monkeypatch, tmp_path, mode, is_refused
+):
+    with monkeypatch.context() as patch, pytest.raises(UsageError) if is_refused else nullcontext():
+        patch.setattr(Path, "stat", lambda _: os.stat_result([mode, *[0] * 9]))
+        refuse_other_files("drill --html", tmp_path / "absent")

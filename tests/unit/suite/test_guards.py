@@ -49,7 +49,14 @@ def test_drawn(keys): remove(keys)
 def test_after(): remove(1)
 """,
 }
-LISTED = '[deletes]\nfiles = ["guard.py"]\n'
+
+
+def unguarded(*files, reason="tests/live/test_live.py"):
+    return f'[[unguarded]]\nfiles = {list(files)}\nreason = "{reason}"\n'
+
+
+FOLDER = 'guarded = ["."]\n'
+LISTED = FOLDER + unguarded("unused.py")
 
 
 def exception(function, *lines, reason="tests/live/test_live.py"):
@@ -57,7 +64,8 @@ def exception(function, *lines, reason="tests/live/test_live.py"):
     return text + f"lines = {list(lines)}\n" * bool(lines)
 
 
-EXCEPTED = LISTED + exception("remove") + exception("wipe") + exception("keep", "if keys:")
+DECISIONS = exception("remove") + exception("wipe") + exception("keep", "if keys:")
+EXCEPTED = LISTED + DECISIONS
 
 
 def run(root, project, *words):
@@ -104,11 +112,14 @@ def test_only_unit_tests_with_fixed_examples_take_a_decision(root, project):
     ("a changed line", EXCEPTED + exception("remove", "if keys > 1:"), [], "matches nothing: if keys > 1:"),
     ("a line of another function", EXCEPTED + exception("wipe", "if keys:"), [], "matches nothing"),
     ("a renamed function", EXCEPTED + exception("erase"), [], "erase in guard.py matches nothing"),
-    ("a file that is gone", EXCEPTED + '[starts]\nfiles = ["gone.py"]', [], "gone.py does not exist"),
-    ("a file that no test imports", EXCEPTED + '[starts]\nfiles = ["unused.py"]', [], "never called (in reboot)"),
-    ("only that file", EXCEPTED + '[starts]\nfiles = ["unused.py"]', ["unused.py"], "never called (in reboot)"),
-    ("only the other file", EXCEPTED + '[starts]\nfiles = ["unused.py"]', ["guard.py"], ""),
-    ("a file that is not listed", EXCEPTED, ["unused.py"], "unused.py is not listed"),
+    ("a folder that is gone", EXCEPTED.replace('["."]', '[".", "gone"]'), [], "gone does not exist"),
+    ("a listed file that is gone", EXCEPTED + unguarded("gone.py"), [], "gone.py is in no guarded folder"),
+    ("a file without a reason", FOLDER + unguarded("unused.py", reason="") + DECISIONS, [], "without a reason"),
+    ("a test that is gone", FOLDER + unguarded("unused.py", reason="tests/lab/x.py") + DECISIONS, [], "names tests/lab"),
+    ("a new file", FOLDER + DECISIONS, [], "never called (in reboot)"),
+    ("only that file", FOLDER + DECISIONS, ["unused.py"], "never called (in reboot)"),
+    ("only the other file", FOLDER + DECISIONS, ["guard.py"], ""),
+    ("a file that is not guarded", EXCEPTED, ["unused.py"], "unused.py is not guarded"),
 ])  # fmt: skip
 def test_the_list_must_match_the_source_and_the_tests(project, listed, only, fault):
     (project / LIST).write_text(listed)
