@@ -176,7 +176,8 @@ def _retention(file: File, place: Any) -> None:
 
 
 def _engine(file: File, place: Any) -> None:
-    newer = {"valkey": "9.1", "redis": "8.8"}[file["engine"]["flavor"]]
+    """The newest bundled servers would misread the data of the others, so ``apply`` may refuse this."""
+    newer = {"valkey": "9.1", "redis": "8.6"}[file["engine"]["flavor"]]
     file["engine"] = {"flavor": file["engine"]["flavor"], "source": "bundled", "version": newer}
 
 

@@ -124,7 +124,7 @@ def test_done_means_on_disk(fresh_lab, tmp_path, mode):  # noqa: F811
         large = site.run("backup", "now", "--json").ok().json["id"]
         cuts.write("third")
         assert cuts.after("restore", large, "--yes", value="first")["loaded_files"]
-        site.write(text + "engine: {flavor: valkey, source: bundled}", only=hosts)
+        site.write(text + "engine: {flavor: valkey, source: bundled, version: '9.0'}", only=hosts)
         cuts.after("apply", "--yes")
         cuts.after("destroy", "--yes", "--delete-data", healthy=False)
     for host in hosts:

@@ -151,6 +151,11 @@ async def newest_on(host: Host, facts: HostFacts, flavor: Flavor, note: Notify) 
     return _installed(program, await condaforge.copy(program, host, install_folder(host, facts), note)).server
 
 
+def engines(flavor: Flavor) -> list[Engine]:
+    """Returns the bundled releases, the newest first."""
+    return [_engine(program) for program in _servers(EngineRequest(flavor, "bundled"), "x86_64")]
+
+
 def expected(request: EngineRequest) -> Engine:
     """Returns the flavor and version that ``install`` would choose. If none matches the request, returns the newest."""
     return _engine(_newest(request, "x86_64") or _servers(request, "x86_64")[0])

@@ -12,7 +12,7 @@ from dataclasses import replace
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts.processes import package_of
-from redkeep.install import installers, package, releases
+from redkeep.install import bundled, installers, package, releases
 from redkeep.install.installation import Forecast, Installation
 from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
@@ -21,6 +21,7 @@ from redkeep.model.engine.process import Package
 from redkeep.model.engine.verdict import judge
 from redkeep.model.engine.versions import Engine, EngineRequest, Flavor, Installed
 from redkeep.model.topology import HostFacts
+from redkeep.model.updates.packageversions import series_of
 from redkeep.model.values import Value
 from redkeep.planning.edits.unsafesettings import one_way_failover_risk
 from redkeep.planning.engine.option import Option
@@ -225,9 +226,13 @@ def _objection(situation: Situation, option: Option) -> str:
 
 async def line_without_packages(situation: Situation, flavor: Flavor) -> str:
     """Returns a line for the deployment file that gives all hosts one version, whatever their distributions offer."""
-    option = await examine(situation, EngineRequest(flavor, "bundled"), {})
+    ready = bundled.engines(flavor)
+    fitting = next((e for e in ready if all(map(e.loads_from, situation.running))), ready[0])
+    version = None if fitting == ready[0] else series_of(str(fitting.version))
+    option = await examine(situation, EngineRequest(flavor, "bundled", version), {})
     if not _objection(situation, option) and not any(flaw.pre_auth for flaw in option.flaws):
-        return f"engine: {{flavor: {flavor}, source: bundled}}"
+        pin = f', version: "{version}"' if version else ""
+        return f"engine: {{flavor: {flavor}, source: bundled{pin}}}"
     newest = max(
         [releases.newest_tested(flavor), *(e.version for e in situation.running if e.flavor == flavor)]
     )

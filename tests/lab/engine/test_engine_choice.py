@@ -87,7 +87,7 @@ def test_added_hosts_with_other_packages_are_reported_by_plan(fresh_lab: LabFact
     assert line
     site.write(TWO + line[1], only=["a11", "a12"])
     site.apply()
-    assert versions(site) == {"redis 8.8.0"}
+    assert versions(site) == {"redis 8.6.2"}
 
 
 def test_needrestart_leaves_the_servers_alone(fresh_lab: LabFactory, tmp_path: Path) -> None:

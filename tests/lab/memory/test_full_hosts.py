@@ -122,7 +122,7 @@ def test_a_full_host_is_backed_up_and_restored(fresh_lab, tmp_path, mode, memory
             for name in names:
                 lab.exec(name, "systemctl start redkeep-shop-backup.service", check=False, timeout=600)
             if whole:
-                site.run.write(text + "engine: {flavor: valkey, source: bundled}\n")
+                site.run.write(text + "engine: {flavor: valkey, source: bundled, version: '9.0'}\n")
                 site.apply()
             restored = restore_on_the_hosts(site, backup["id"])
             assert (restored["keys"], has("{a}1")) == (backup["keys"], 1)

@@ -210,7 +210,7 @@ def test_cluster_of_redis_5_on_three_hosts_without_files_or_loopback_is_taken_ov
     before = shards(old, "a11", 7000)
     old.init(*(f"{host.public}:7000" for host in lab.hosts.values()))
     run = old.site.run
-    run.write(run.file.read_text() + "engine: {flavor: redis, source: bundled}\n")
+    run.write(run.file.read_text() + "engine: {flavor: redis, source: bundled, version: '8.6'}\n")
 
     def client() -> object:
         return RedisCluster(
@@ -280,7 +280,7 @@ def test_cluster_on_loopback_without_a_password_is_taken_over(fresh_lab: LabFact
     before = shards(old, "a11", 7001)
     old.init(f"{lab['a11'].public}:7003", env={})
     text = old.site.run.file.read_text()
-    old.site.run.write(text.replace("{flavor: redis}", "{flavor: redis, source: bundled}"))
+    old.site.run.write(text.replace("{flavor: redis}", "{flavor: redis, source: bundled, version: '8.6'}"))
     planned = old.site.run("plan").ok().stdout
     assert "is upgraded to Redis 8" in planned
     assert "and no longer to 127.0.0.1" in " ".join(planned.split())

@@ -334,7 +334,7 @@ def test_an_upgrade_leaves_no_replica_that_has_skipped_writes(tmp_path):
         def set(self, key, number):
             self.client.hincrbyfloat("counts", key, number)
 
-    old, new = (Binary(downloaded(f"redis-{v}"), Engine("redis", Version.parse(v))) for v in ("6.2", "8.8"))
+    old, new = (Binary(downloaded(f"redis-{v}"), Engine("redis", Version.parse(v))) for v in ("6.2", "8.6"))
     with deployed(tmp_path, "replicas: 1\n", mode="sentinel", count=2, engine=old) as site:
         site.engine = new
         with Traffic({"app": Counting}) as traffic:

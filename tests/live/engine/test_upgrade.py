@@ -41,7 +41,7 @@ def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
 
 def test_upgrade_to_valkey_works_and_the_downgrade_is_refused(tmp_path: Path) -> None:
     """The downgrade is refused before any change, because Redis cannot load the data of Valkey 9."""
-    old, new = newest("redis"), newest("valkey")
+    old, new = newest("redis"), Binary(downloaded("valkey-9.0"), Engine("valkey", Version(9, 0, 3)))
     site = Site(tmp_path, "cluster", 6, engine=old)
     site.write()
     try:

@@ -27,7 +27,7 @@ def engine(name: str) -> Engine:
         ("redis 8.10.3", "redis 8.12.0", False),
         ("valkey 9.1.5", "valkey 9.2.0", False),
         ("valkey 9.2.0", "valkey 9.1.5", True),
-        ("valkey 9.0.3", "valkey 9.1.0", True),
+        ("valkey 9.0.3", "valkey 9.1.3", True),
         ("valkey 9.1.0", "valkey 20.0.0", False),
         ("valkey 21.0.0", "redis 20.0.0", False),
     ],

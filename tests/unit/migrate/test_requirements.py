@@ -84,7 +84,7 @@ USUAL = {
     "limit": 100,
     "last": 15,
 }
-USUAL |= {"is_recent": True, "loads": True, "source": "redis://old"}
+USUAL |= {"is_recent": True, "loads": True, "misreads": False, "source": "redis://old"}
 COPIED, LONG = "require_only_keys", "o" * (requirements._MAX_ADDRESS_LENGTH + 1)
 
 
@@ -94,6 +94,9 @@ COPIED, LONG = "require_only_keys", "o" * (requirements._MAX_ADDRESS_LENGTH + 1)
     ("an old Cluster", {"cluster": True}, "a Cluster", COPIED),
     ("an old engine", {"is_recent": False}, "too old", COPIED),
     ("another format", {"loads": False}, "cannot read", COPIED),
+    ("a value that it would misread", {"misreads": True, "key_with_such_value": b"k"}, "crashes", COPIED),
+    ("no such value", {"misreads": True}, "", ""),
+    ("such a value for a release that reads it", {"key_with_such_value": b"k"}, "", ""),
     ("a module", {"module_obstacle": "a module"}, "a module", COPIED),
     ("renamed commands", {"renamed_writes": ["x"]}, "renamed", COPIED),
     ("replication is refused", {"replication_refusal": "refused"}, "refused", COPIED),
@@ -116,7 +119,7 @@ async def test_a_migration_replicates_or_copies_or_is_refused(changes, reason, e
     )
     calls.skip(
         requirements,
-        "warn_if_untested",
+        "warn_if_untested key_with_such_value",
         replication_refusal="",
         config_get={"databases": "16"},
         primaries_of="ab",
@@ -127,9 +130,13 @@ async def test_a_migration_replicates_or_copies_or_is_refused(changes, reason, e
     sides.old_primaries = AsyncMock(
         cluster=row.cluster, memory=row.memory, databases={row.last: 1}, nodes=[Mock()]
     )
-    sides.old.engine.supports.return_value, sides.new.engine.loads_from.return_value = (
+    sides.old.engine.supports.return_value, sides.new.engine.reads_format_of.return_value = (
         row.is_recent,
         row.loads,
+    )
+    sides.new.engine.misreads.return_value, sides.new.engine.why_misread.return_value = (
+        row.misreads,
+        "crashes",
     )
     sides.new.info = {"maxmemory": row.limit}
     found = await calls.check(requirements.check_before_start(sides, by_copy=row.by_copy), expected)

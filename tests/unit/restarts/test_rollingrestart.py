@@ -109,9 +109,10 @@ def test_requested_restart_is_not_repeated_after_the_run_id_changed() -> None:
     ("running", "wanted", "refused"),
     [
         (REDIS_62, REDIS_7, ""),
-        (REDIS_7, VALKEY_9, ""),
+        (REDIS_7, Engine("valkey", Version(9, 1, 3)), ""),
+        (REDIS_7, VALKEY_9, "crashes on a value of 16,378 bytes"),
         (REDIS_62, VALKEY_8, ""),
-        (VALKEY_8, VALKEY_9, ""),
+        (VALKEY_8, Engine("valkey", Version(9, 0, 3)), ""),
         (VALKEY_9, REDIS_7, "up to RDB version 10, but the data has version 80"),
         (Engine("valkey", Version(20)), VALKEY_9, "does not know the data format"),
         (VALKEY_9, VALKEY_8, "up to RDB version 11, but the data has version 80"),

@@ -197,7 +197,9 @@ async def _why_no_replication(sides: Sides) -> str:
     if refusal := await replication_refusal(sides.old):
         return refusal
     return (
-        new.why_misread(old) if new.misreads(old) and await key_with_such_value(sides.old_primaries) else ""
+        new.why_misread(old)
+        if new.misreads(old) and await key_with_such_value(sides.old_primaries) is not None
+        else ""
     )
 
 
