@@ -46,3 +46,17 @@ def test_no_older_bundled_server_is_advised() -> None:
     nodes = node(6379, engine=engine("valkey 9.1.0")), node(6380, engine=engine("valkey 20.0.1"))
     (finding,) = versions_mixed(checkup(*nodes, spec=spec()))
     assert "version: 20.0.1" in finding.fix
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "advised"),
+    [
+        ("valkey 9.1.7", "valkey 9.1.5", "version: 9.1.7"),
+        ("valkey 9.1.0", "valkey 9.0.3", "version: 9.1.3"),  # 9.1.0 would misread the data of 9.0
+        ("redis 7.0.15", "redis 7.4.7", "version: 7.4.7"),
+    ],
+)
+def test_mixed_versions_are_led_to_one_that_reads_all_and_lacks_no_fix(one, other, advised) -> None:
+    nodes = node(6379, engine=engine(one)), node(6380, engine=engine(other))
+    (finding,) = versions_mixed(checkup(*nodes, spec=spec()))
+    assert advised in finding.fix
