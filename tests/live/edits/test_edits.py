@@ -111,7 +111,7 @@ def sentinel(tmp_path_factory):
         ("settings: {repl-backlog-size: 1}", 4, "settings.repl-backlog-size"),
         ("settings: {repl-timeout: 5}", 4, "settings.repl-timeout"),
         ("settings: {replica-priority: 0}", 4, "settings.replica-priority"),
-        ("settings: {shutdown-on-sigterm: nosave}", 4, "settings.shutdown-on-sigterm"),
+        ("settings: {shutdown-on-sigterm: nosave}\npersistence: rdb", 4, "settings.shutdown-on-sigterm"),
         (
             "settings: {unixsocket: '/tmp/{port}.sock', unixsocketgroup: no-such}",
             1,
