@@ -21,7 +21,7 @@ OF_THE_HOSTS = {
     "maxmemory": APPLIED.replace("100MiB", "200MiB"),
     "replicas": APPLIED.replace("replicas: 1", "replicas: 2"),
     "accounts.mail": APPLIED.replace("{orders", "{mail: {}, orders"),
-    "persistence": APPLIED + "persistence: rdb+aof\nsettings: {hz: 20}\n",
+    "persistence": APPLIED + "persistence: aof\nsettings: {hz: 20}\n",
     "backup.to": APPLIED + "backup: {to: /tmp/redkeep-unused-store, every: 1h}\n",
 }
 
@@ -90,7 +90,7 @@ def test_hung_server_that_the_edit_removes_can_be_restarted(site: Site) -> None:
 
 
 def test_release_sees_no_edit_in_todays_records(site: Site) -> None:
-    site.write(OF_THE_OPERATOR)
+    site.write(OF_THE_OPERATOR + "persistence: rdb+aof\n")  # that release has another default
     site.apply()
     assert Released.like(site.run, WITH_KEYS)("plan", "--json").ok().json["changes"] == []
 
