@@ -153,6 +153,11 @@ def restored_text(result: Comparisons, request: Request) -> str:
                 counts += tr(
                     " Keys with another value, left as they are: {count:,}.", count=len(found.changed)
                 )
+            if written.left:
+                counts += tr(
+                    " Written by an application meanwhile, and left as they are: {count:,}.",
+                    count=written.left,
+                )
             lines += [_indented(counts), *_not_lost(found)]
             if written.saved_to:
                 lines += [

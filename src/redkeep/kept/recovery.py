@@ -20,6 +20,7 @@ from redkeep.keys.datafiles.content import text_of
 from redkeep.keys.fitting import require_storable
 from redkeep.keys.newer import warn_if_untested
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
+from redkeep.keys.savedvalues import SavedValues
 from redkeep.keys.saving import save_snapshots
 from redkeep.messages import joined, tr, trn
 from redkeep.model.advice import Run, again
@@ -265,8 +266,9 @@ async def _restore(
         detail += tr("No existing key is changed.")
     hint = Run("kept show", found.copy.id)
     await confirm(approve, question(text + "?", detail), next=hint)
-    saved, undo = await prepare_undo(deployment, loaded, live, found.missing, to_replace, emit)
-    written = await write_back(loaded.keys, live, found.missing, to_replace, emit)
+    values = SavedValues()
+    saved, undo = await prepare_undo(deployment, loaded, live, found.missing, to_replace, values, emit)
+    written = await write_back(loaded.keys, live, found.missing, to_replace, values, emit)
     await save_snapshots(live, emit)
     deployment.journal("kept restore").note(
         tr("{count} keys from {copy}", count=written.restored + written.replaced, copy=found.copy.id)

@@ -18,9 +18,10 @@ from redkeep.kept.loading import DATABASES, LoadedCopy
 from redkeep.kept.records import observed_deployment
 from redkeep.kept.writeback import batches
 from redkeep.keys.comparing import Difference, common_features, differences
-from redkeep.keys.copying import copy_keys
+from redkeep.keys.copying import copy_keys, save_keys
 from redkeep.keys.fitting import require_storable
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_deployment
+from redkeep.keys.savedvalues import SavedValues
 from redkeep.keys.saving import save_snapshots
 from redkeep.keys.scanning import for_each_batch, split_by_size
 from redkeep.keys.tempserver import Binary, LoadOptions, binary_at, run_temporary_server
@@ -32,6 +33,7 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.values import Value
 from redkeep.run.door import begin_change
 from redkeep.run.session import Session
+from redkeep.tasks import raise_first_error
 
 
 class Undone(Value):
@@ -65,9 +67,13 @@ async def prepare_undo(
     live: Primaries,
     missing: Sequence[Difference],
     to_replace: Sequence[Difference],
+    values: SavedValues,
     emit: Emit,
 ) -> tuple[str, Run]:
-    """Returns the file with the overwritten values, if there are any, and the command that undoes the restore."""
+    """Returns the file with the overwritten values, if there are any, and the command that undoes the restore.
+
+    Adds the values of that file to ``values``.
+    """
     time, written = f"{datetime.now(UTC):%Y%m%d-%H%M%S-%f}", [*missing, *to_replace]
     options = LoadOptions(databases=max(DATABASES, *(key.database + 1 for key in written)))
     for kind, source, keys in (("replaced", live, to_replace), ("written", loaded.keys, written)):
@@ -78,7 +84,8 @@ async def prepare_undo(
                 await require_storable(live, saved, databases={number for number, _ in chosen}, only=chosen)
             async for batch in batches(keys, source, saved):
                 for node, indexes in source.by_node(batch):
-                    await copy_keys(source, saved, node, [batch[i] for i in indexes])
+                    noted = values if source is live else SavedValues()
+                    await save_keys(source, saved, node, [batch[i] for i in indexes], noted)
             await server.save(_file(deployment, kind, time))
     command = Run("kept undo", time, "--server", Path(loaded.binary.path))
     emit(Note(tr("To undo the restore: {command}", command=command)))  # also for one that is interrupted
@@ -111,22 +118,29 @@ async def undo(
         await enter(deployment.locked("kept undo"))
         live = await enter(primaries_of_deployment(deployment, state))
         deleted = put_back = left = 0
+        present = SavedValues()  # a write after the comparison must stay too
 
         async def undo_batch(node: Primary, keys: list[bytes]) -> None:
             nonlocal deleted, put_back, left
             for infos in split_by_size(await key_infos(node, keys)):
+                for owner, indexes in live.by_node([info.key for info in infos]):
+                    await present.add_present(owner, [infos[i].key for i in indexes])
                 answers = await differences(node, live, infos, common_features(written, live))
                 same = [info.key for info, what in zip(infos, answers, strict=True) if not what]
                 left += len(infos) - len(same)
                 if not same:
                     continue
                 old = {info.key for info in await key_infos(replaced.nodes[0], same) if info}
-                if added := [key for key in same if key not in old]:
-                    for owner, indexes in live.by_node(added):
-                        await owner.client.all([("UNLINK", added[i]) for i in indexes])
-                if old:
-                    await copy_keys(replaced, live, replaced.nodes[0], list(old), replace=True)
-                deleted, put_back = deleted + len(added), put_back + len(old)
+                replies = await present.overwrite(
+                    live, [(key, ("UNLINK", key)) for key in same if key not in old]
+                )
+                raise_first_error(replies)
+                back = await copy_keys(
+                    replaced, live, replaced.nodes[0], list(old), replace=True, saved=present
+                )
+                deleted += len(replies) - replies.count(None)
+                put_back += len(old) - back.kept
+                left += replies.count(None) + back.kept
 
         for database in written.databases:
             for side in (written, replaced, live):

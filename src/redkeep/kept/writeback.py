@@ -10,6 +10,7 @@ from redkeep.errors import RefusedError
 from redkeep.keys.comparing import Difference
 from redkeep.keys.copying import copy_keys
 from redkeep.keys.primaries import Primaries
+from redkeep.keys.savedvalues import SavedValues
 from redkeep.keys.scanning import BATCH_KEYS
 from redkeep.keys.values import key_infos
 from redkeep.messages import tr
@@ -29,6 +30,8 @@ class Written(Value):
     #: the RDB file on this computer that has the overwritten values
     saved_to: str = ""
     undo: Run | None = None
+    #: keys that an application has written during the restore, and that stay as they are
+    left: int = 0
 
 
 async def require_room(
@@ -72,21 +75,23 @@ async def write_back(
     live: Primaries,
     missing: Sequence[Difference],
     to_replace: Sequence[Difference],
+    saved: SavedValues,
     emit: Emit,
 ) -> Written:
-    """A missing key that an application has written meanwhile stays as it is."""
+    """A key that an application has written meanwhile stays as it is: only the ``saved`` values are overwritten."""
     progress = ProgressMeter(tr("restoring"), len(missing) + len(to_replace), emit, keys=True)
-    restored = replaced = 0
+    restored = replaced = left = 0
     for keys, replace in ((missing, False), (to_replace, True)):
         for start in range(0, len(keys), BATCH_KEYS):
             part = keys[start : start + BATCH_KEYS]
             await require_room(copy, live, part, written=restored + replaced)  # applications write too
             async for batch in batches(part, copy, live):
-                result = await copy_keys(copy, live, copy.nodes[0], batch, replace=replace)
+                result = await copy_keys(copy, live, copy.nodes[0], batch, replace=replace, saved=saved)
                 restored, replaced = restored + result.written, replaced + result.replaced
+                left += result.kept
             progress.add(len(part))
     progress.end()
-    return Written(restored, replaced)
+    return Written(restored, replaced, left=left)
 
 
 async def batches(keys: Sequence[Difference], *sides: Primaries) -> AsyncIterator[list[bytes]]:

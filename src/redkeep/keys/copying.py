@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, ReplyError, WireError
@@ -17,6 +18,7 @@ from redkeep.keys.comparing import common_features, differences
 from redkeep.keys.fitting import require_storable
 from redkeep.keys.newer import marked_keys, set_marks
 from redkeep.keys.primaries import REDIRECTED, Primaries, Primary
+from redkeep.keys.savedvalues import SavedValues
 from redkeep.keys.scanning import for_each_batch, map_databases, split_by_size
 from redkeep.keys.streams import copy_stream, needs_payload
 from redkeep.keys.values import READ_COMMANDS, KeyInfo, key_infos, read_values
@@ -63,6 +65,7 @@ async def copy(
     replace: bool = False,
     then: Callable[[Primary, list[bytes], list[KeyInfo | None]], Awaitable[None]] | None = None,
     rebuilt: set[int] | None = None,
+    saved: SavedValues | None = None,
     emit: Emit = ignore,
 ) -> CopyResult:
     """Copies every key with its value and expiry. Safe to run again after an interruption.
@@ -71,6 +74,7 @@ async def copy(
     database; by default, each database is copied to the database of the same number. If ``replace`` is true, keys
     that have a different value in the target are overwritten. ``then`` is called after each batch, with the source's
     node, the keys, and their ``key_infos``. ``rebuilt`` gets the hash of each key name that RESTORE has not written.
+    With ``saved``, only these values are overwritten, and other keys count as kept.
 
     Raises ``RefusedError`` before writing if the target lacks a database or memory, or cannot store a key. Raises
     ``WireError`` for failures that affect all keys (memory, permissions, a lost connection).
@@ -82,7 +86,7 @@ async def copy(
         share_of_keys = total / max(1, sum(source.databases.values()))
         require_memory(source.memory * share_of_keys, target)
     progress = ProgressMeter(tr("copying"), total, emit, keys=True)
-    copier = _Copier(source, target, replace=replace)
+    copier = _Copier(source, target, replace=replace, saved=saved)
     copier.rebuilt = rebuilt
 
     async def copy_batch(node: Primary, keys: list[bytes]) -> None:
@@ -101,10 +105,16 @@ async def copy(
 
 
 async def copy_keys(
-    source: Primaries, target: Primaries, node: Primary, keys: Sequence[bytes], *, replace: bool = False
+    source: Primaries,
+    target: Primaries,
+    node: Primary,
+    keys: Sequence[bytes],
+    *,
+    replace: bool = False,
+    saved: SavedValues | None = None,
 ) -> CopyResult:
     """Copies these keys of the source's ``node``, between the currently selected databases, as ``copy`` does."""
-    copier = _Copier(source, target, replace=replace)
+    copier = _Copier(source, target, replace=replace, saved=saved)
     await copier.copy(node, keys)
     return copier.result
 
@@ -114,6 +124,18 @@ async def copy_described(
 ) -> None:
     """Like ``copy_keys``, for a caller that has the result of ``key_infos``."""
     await _Copier(source, target, replace=False).copy_described(node, infos)
+
+
+async def save_keys(
+    source: Primaries, into: Primaries, node: Primary, keys: Sequence[bytes], saved: SavedValues
+) -> int:
+    """Copies keys into an empty temporary server, and adds exactly those values to ``saved``. Returns their number."""
+    copier, rebuilt = _Copier(source, into, replace=False), set[int]()
+    copier.rebuilt, copier.on_payload = rebuilt, partial(saved.add_payload, node)
+    await copier.copy(node, keys)
+    by_value = [key for key in keys if hash(key) in rebuilt or not node.allows_scripts]
+    await saved.add_values(node, into.nodes[0], by_value)
+    return copier.result.written
 
 
 async def copy_functions(source: Primaries, target: Primaries, *, replace: bool) -> dict[str, str]:
@@ -157,8 +179,12 @@ def require_memory(memory: float, target: Primaries) -> None:
 class _Copier:
     """Copies batches of keys, and counts the outcomes in ``result``. A ``node`` parameter is a primary of the source."""
 
-    def __init__(self, source: Primaries, target: Primaries, *, replace: bool) -> None:
-        self.target, self.replace = target, replace
+    def __init__(
+        self, source: Primaries, target: Primaries, *, replace: bool, saved: SavedValues | None = None
+    ) -> None:
+        self.target, self.replace, self.saved = target, replace, saved
+        #: called for each key that RESTORE has added
+        self.on_payload: Callable[[KeyInfo, bytes], None] = lambda info, payload: None
         self.features = common_features(source, target)
         #: Whose elements get their expiry. Without support in the target, the comparison reports such a value.
         self.expiring_kinds = {
@@ -220,6 +246,7 @@ class _Copier:
         for payload, answer in zip(payloads, await self._send_restores(payloads), strict=True):
             if not isinstance(answer, ReplyError):
                 self.result.written += 1
+                self.on_payload(*payload)
                 if payload[0].small:
                     payload[0].payload = payload[1]
             elif answer.code == "BUSYKEY":
@@ -236,8 +263,15 @@ class _Copier:
         if not self.replace:
             self.result.kept += len(differing)
             return refused
-        for (info, _), answer in zip(differing, await self._send_restores(differing, "REPLACE"), strict=True):
-            if isinstance(answer, ReplyError):
+        if self.saved:
+            writes = [(info.key, (*restore_command(info, dump), "REPLACE")) for info, dump in differing]
+            answers = await self.saved.overwrite(self.target, writes)
+        else:
+            answers = await self._send_restores(differing, "REPLACE")
+        for (info, _), answer in zip(differing, answers, strict=True):
+            if answer is None:
+                self.result.kept += 1
+            elif isinstance(answer, ReplyError):
                 self._handle_restore_error(info, answer)
                 refused.append(info)
             else:
@@ -337,13 +371,17 @@ class _Copier:
                 node.client, target, info, temporary, fields_expire=info.kind in self.expiring_kinds
             )
         steps: list[tuple[Any, ...]] = [("PEXPIREAT", temporary, info.expires)] if info.expires >= 0 else []
-        steps.append(("RENAME", temporary, info.key) if exists else ("RENAMENX", temporary, info.key))
-        renamed = (await target.pipeline(steps))[-1]
+        rename = ("RENAME" if exists else "RENAMENX", temporary, info.key)
+        if exists and self.saved:
+            await target.pipeline([("PING",), *steps])
+            (renamed,) = await self.saved.overwrite(self.target, [(info.key, rename)])
+        else:
+            renamed = (await target.pipeline([*steps, rename]))[-1]
         if isinstance(renamed, ReplyError):
             if "no such key" not in renamed.what:
                 raise renamed
             self.result.gone += 1  # expired, or deleted at the source
-        elif renamed == 0:  # another client created the key meanwhile
+        elif not renamed:  # another client created or changed the key meanwhile
             await target.call("UNLINK", temporary)
             self.result.kept += 1
         else:

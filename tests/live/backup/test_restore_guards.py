@@ -185,7 +185,7 @@ def test_busy_applications_are_reported_and_never_see_a_part_of_the_keys(site, s
     assert "applications are writing" in result.ok().stderr
     said = " ".join(result.stderr.split())
     assert said.index("applications are writing") < said.index("backing up") < said.index("may go offline")
-    assert "too late for the safety copy" in result.text
+    assert "too late for the safety copy" not in result.text
     assert sizes | {client.dbsize()} == {2501, 2001}
     assert server.acl_list() == users
 
@@ -211,10 +211,9 @@ def test_a_worker_writes_only_if_it_gets_jobs(site, server, jobs):
     finally:
         stop.set()
         worker.join()
-    assert ("applications are writing" in said, "Applications were writing" in said) == (
-        bool(jobs),
-        bool(jobs),
-    ), said
+    assert ("applications are writing" in said, "Applications were writing" in said) == (bool(jobs), False), (
+        said
+    )
     assert "Restart workers that have stopped on the error NOPERM" in said
 
 

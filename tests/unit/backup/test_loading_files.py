@@ -103,6 +103,7 @@ async def test_a_safety_copy_has_all_that_is_replaced_or_fails(given, expected, 
     server = AsyncMock(save=AsyncMock(side_effect=given.get("error")))
     results = {"modules_of": given.get("modules"), "module_types": given.get("types"), "binary_at": Mock()}
     results |= {"copy_functions": given.get("functions"), "copy": Stub(written=given.get("keys", 0))}
+    results["_save_matching"] = given.get("keys", 0)
     for name, result in results.items():
         monkeypatch.setattr(safetycopy, name, AsyncMock(return_value=result))
     monkeypatch.setattr(safetycopy, "names_of", str)
@@ -119,6 +120,36 @@ async def test_a_safety_copy_has_all_that_is_replaced_or_fails(given, expected, 
             not expected,
             bool(expected),
         )
+
+
+async def test_the_matching_keys_of_each_database_are_saved(monkeypatch):
+    side, values = AsyncMock(databases={0: 2, 3: 2}), object()
+    for name, result in {"map_databases": {0: 0, 3: 3}, "require_storable": None, "save_keys": 2}.items():
+        monkeypatch.setattr(safetycopy, name, AsyncMock(return_value=result))
+    monkeypatch.setattr(safetycopy, "for_each_batch", lambda _, each, __: each(None, [b"a", b"b"]))
+    assert await safetycopy._save_matching(side, AsyncMock(), "*", values, ignore) == 4
+    assert [call.args for call in side.select.call_args_list] == [(0,), (3,)]
+    assert safetycopy.save_keys.call_args.args[4] is values
+
+
+@table(("name", "overwritten", "deleted"), [
+    ("one key was left alone", "replaced-1.rdb", [b"a"], [("UNLINK", b"b")]),
+    ("all were overwritten", "replaced-1.rdb", [b"a", b"b"], []),
+    ("an earlier release has no list", "replaced-1.rdb", [], None),
+    ("a host names another file", "other.rdb", [b"a"], None),
+])  # fmt: skip
+async def test_the_undo_has_only_the_overwritten_keys(name, overwritten, deleted, tmp_path, monkeypatch):
+    (tmp_path / name).touch()
+    server, node = AsyncMock(), AsyncMock(database=3)
+    server.primaries.return_value = AsyncMock(databases={3: 2})
+    monkeypatch.setattr(safetycopy, "binary_at", AsyncMock())
+    monkeypatch.setattr(safetycopy, "empty_server", lambda *_, **__: nullcontext(server))
+    monkeypatch.setattr(safetycopy, "for_each_batch", lambda _, each: each(node, [b"a", b"b"]))
+    hashes = {safetycopy.key_hash(3, key) for key in overwritten}
+    deployment = Stub(local_state=Stub(folder=tmp_path))
+    await safetycopy.keep_only_overwritten(deployment, str(tmp_path / name), hashes, None, ignore)
+    assert [call.args for call in node.client.call.call_args_list] == (deleted or [])
+    assert server.save.called == (deleted is not None)
 
 
 @pytest.mark.parametrize(

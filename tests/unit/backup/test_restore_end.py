@@ -14,6 +14,7 @@ from redkeep.backup.restore.fill.files import StagedFile
 from redkeep.backup.restore.request import Restored
 from redkeep.errors import EngineError
 from redkeep.model.events import ignore
+from redkeep.planning.hostfiles import acl
 
 UP = "standalone primary"
 
@@ -76,7 +77,7 @@ async def test_a_failover_interrupts_a_restore(replicas, follows, expected, monk
     await world.check(closing.wait_for_replicas(target, replicas, ignore), expected)
 
 
-OPEN, SHUT, OFF = "on ~* +@all", f"on {closing.CLOSED}00", f"off {closing.CLOSED_MARK}"
+OPEN, SHUT, OFF = "on ~* +@all", f"on {acl.CLOSED}00", f"off {acl.CLOSED_MARK}"
 
 
 @table(("rules", "expected"), [

@@ -19,6 +19,7 @@ from redkeep.backup.restore.request import Copied, RestorePlan, SavedFile
 from redkeep.errors import NodeUnreachable, RefusedError, ReplyError
 from redkeep.keys.flushing import flush_all
 from redkeep.model.events import ignore
+from redkeep.planning.hostfiles import acl
 
 OFF, NO = NodeUnreachable("off"), RefusedError("no")
 SOME, RENAMED = {"match": "a*"}, {"match": "a*", "prefix": "p"}
@@ -110,6 +111,8 @@ CLOSED, OWNER = "note warning  until a restore has ended", Owner("n")
     ("files are loaded", {}, {}, LOADED | {"end_load": True},
      f"{BEGUN}; {EMPTIED}; load; end_load; put_request; {OPENED}; put_request"),
     ("but not saved", {}, {}, LOADED, f"{BEGUN}; {EMPTIED}; load; end_load; put_request; {ENDED}"),
+    ("the safety backup is refused", {}, {}, {"back_up": NO},
+     "note backing up; back_up; open_deployment_again; close_files False; RefusedError"),
     ("the copy fails", {}, {}, {"copy": OFF}, f"{BEGUN}; {EMPTIED}; copy; {CLOSED}; NodeUnreachable"),
     ("no memory", {}, {}, {"copy": ReplyError("OOM command")}, f"{BEGUN}; {EMPTIED}; copy; {CLOSED}; ReplyError"),
     ("the servers are full", {}, {}, {"full_primaries": ["a"]},
@@ -126,7 +129,7 @@ CLOSED, OWNER = "note warning  until a restore has ended", Owner("n")
     ("and no store", {"has_store": False}, {"keys": 0}, {"modules_of": ["m"]},
      f"note the deployment has no keys; put_request; {EMPTIED}; copy; put_request; {ENDED}"),
     ("some keys, and a host is off", {"options": replace(OPTIONS, **SOME), "absent": {"b": ["b:1"]}}, {}, {},
-     "save_to_file; leave_behind; copy; save_snapshots"),
+     "save_to_file; leave_behind; copy_over; save_snapshots"),
     ("into a file", {"options": replace(OPTIONS, out="file")}, {}, {}, "copy"),
 ])  # fmt: skip
 async def test_a_restore_stays_recorded_and_closed_until_all_keys_are_back(
@@ -135,6 +138,7 @@ async def test_a_restore_stays_recorded_and_closed_until_all_keys_are_back(
     World(monkeypatch, "standalone primary")  # no wait takes time
     calls = Calls(monkeypatch, answers)
     calls.stub(steps, "flush_all save_snapshots open_deployment_again")
+    calls.skip(steps, closed_primaries=0, is_closed=True)
     calls.skip(steps, "modules_of full_primaries reset_settings close_deployment wait_for_replicas")
     calls.skip(
         steps, evicted_keys=0, write_commands={}, extra_room=nullcontext(), Guards=AsyncMock(left_out=0)
@@ -147,8 +151,14 @@ async def test_a_restore_stays_recorded_and_closed_until_all_keys_are_back(
     )
     target = AsyncMock(databases={0: 1} if info.get("keys", 1) else {}, nodes=[node], memory=0)
     noted = dict.fromkeys(("put_request", "close_files", "leave_behind", "load", "end_load", "record_owner"))
-    noted |= {"back_up": GOOD, "copy": Copied(), "save_to_file": SavedFile("file", 1, None)}
+    noted |= {
+        "copy_over": Copied(),
+        "back_up": GOOD,
+        "copy": Copied(),
+        "save_to_file": SavedFile("file", 1, None),
+    }
     place = Mock(**{name: calls.coroutine(name, default) for name, default in noted.items()})
+    place.reopen_if_abandoned = AsyncMock()
     place.examine, place.stage = (
         AsyncMock(return_value=guards.Examination()),
         calls.coroutine("stage", noted=False),
@@ -167,9 +177,9 @@ async def test_a_refused_flush_is_an_error(reply, expected, monkeypatch):
     await Calls(monkeypatch).check(flush_all(client), expected)
 
 
-RULES, MARK = "~app:* +@all", closing.CLOSED_MARK
-STORED = closing.CLOSED + RULES.encode().hex()
-SHUT, BACK = f"resetkeys {STORED} -@read -@write", f"resetkeys -@all {RULES}"
+RULES, MARK = "~app:* +@all", acl.CLOSED_MARK
+STORED = acl.CLOSED + RULES.encode().hex()
+SHUT, BACK = f"resetkeys {STORED} -@write -@read", f"resetkeys -@all {RULES}"
 
 
 class Server(nullcontext):
@@ -196,7 +206,9 @@ def deployment(calls, rules, replica="slave"):
 @table(("rules", "replica", "replicas", "expected"), [
     ("open", f"on {RULES}", "slave", {"r"}, f"p default {SHUT}.; r default {SHUT}."),
     ("closed already", f"on {STORED}", "slave", {"r"}, ""),
-    ("restarted with closed files", f"off {MARK} {RULES}", "off", set(), f"p default {SHUT} on nopass."),
+    ("restarted with closed files", f"off {MARK} {RULES}", "off", set(),
+     f"p default resetkeys {STORED} -@write on nopass -@read."),
+    ("it may still read", f"on {STORED} %R~app:*", "off", set(), f"p default {SHUT}."),
     ("the other is no replica", f"on {STORED}", "master", set(), ""),
 ])  # fmt: skip
 async def test_closing_keeps_the_rules_of_applications(rules, replica, replicas, expected, monkeypatch):
@@ -204,6 +216,21 @@ async def test_closing_keeps_the_rules_of_applications(rules, replica, replicas,
     assert (
         await calls.check(closing.close_deployment(deployment(calls, rules, replica)), expected) == replicas
     )
+
+
+@table(("rules", "refusal", "expected"), [
+    ("open", f"on {RULES}", None, f"call ACL SETUSER default resetkeys {STORED} -@write %R~app:*"),
+    ("before 7.0", "on ~* +@all", ReplyError("ERR Syntax"), "call * %R~[*]; call * -@write ~[*][*]"),
+    ("it cannot even read", f"on {STORED}", None, ""),
+])  # fmt: skip
+async def test_reads_go_on_while_only_writes_are_stopped(rules, refusal, expected, monkeypatch):
+    calls = Calls(monkeypatch, {"call": InTurn(refusal, None)})
+    change = calls.coroutine("call")
+
+    async def call(*words):
+        return [f"user default {rules}".encode()] if words == ("ACL", "LIST") else await change(*words)
+
+    await calls.check(closing.close_server(Stub(call=call), may_read=True), expected)
 
 
 @table(("rules", "replica", "expected"), [

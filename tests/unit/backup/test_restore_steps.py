@@ -29,13 +29,22 @@ SHARDS = snapshot(0, slots="0-99"), snapshot(0, "none", name="b-1", slots="100-1
 
 
 def restore(
-    monkeypatch, *, keys=1, libraries="0", safety=GOOD, file="file", closed=False, options=None, **plan
+    monkeypatch,
+    *,
+    keys=1,
+    libraries="0",
+    safety=GOOD,
+    file="file",
+    closed=False,
+    stays_closed=True,
+    options=None,
+    **plan,
 ):
     """Returns what the restore did, in order, and its result."""
     done, records = [], []
 
     def step(name, result=None):
-        async def run(*_):
+        async def run(*_, **__):
             done.append(name)
             if isinstance(result, Exception):
                 raise result
@@ -58,15 +67,18 @@ def restore(
     for name in ("close_deployment", "_flush", "wait_for_replicas", "open_deployment_again"):
         monkeypatch.setattr(steps, name, step(name.strip("_").partition("_")[0]))
     monkeypatch.setattr(steps, "write_commands", AsyncMock(return_value={}))
-    monkeypatch.setattr(steps, "is_closed", AsyncMock(return_value=closed))
+    monkeypatch.setattr(steps, "closed_primaries", AsyncMock(return_value=int(closed)))
+    monkeypatch.setattr(steps, "is_closed", AsyncMock(return_value=stays_closed))
     monkeypatch.setattr(steps, "extra_room", lambda _: contextlib.nullcontext())
     monkeypatch.setattr(Guards, "check", step("check"))
     info = dict.fromkeys(("run_id", "master_replid", "master_repl_offset"), "1") | {
         "number_of_libraries": libraries
     }
     target = Stub(databases={0: keys} if keys else {}, nodes=[Stub(name="a", info=info)], refresh=AsyncMock())
+    target.title = "app"
     place = AsyncMock(begin=Mock(), journal=Mock(), put_request=put_request, copy=step("copy", Copied()))
     place.examine.return_value, place.stage.return_value = Examination(), False
+    place.copy_over = step("copy over", Copied(overwritten=keys))
     place.back_up = step("backup", safety)
     place.save_to_file = step("file", file if isinstance(file, Exception) else SavedFile(file, 1, None))
     defaults = {
@@ -80,7 +92,7 @@ def restore(
         GOOD, replace(OPTIONS, **options or {}), ["id"], "", "/f", settings={}, **defaults | plan
     )
     result = None
-    with contextlib.suppress(RefusedError):
+    with contextlib.suppress(RedkeepError):
         result = asyncio.run(steps.run_steps(whole, target, place, lambda _: None))
     return " ".join(done), result
 
@@ -100,13 +112,16 @@ CASES = {
     "damaged": ({"safety": DAMAGED_MODULES}, f"backup file {REPLACES}", "file"),
     "two primaries": ({"safety": TWICE}, f"backup file {REPLACES}", "file"),
     "modules without a proof": ({"safety": MODULES}, f"backup {REPLACES}", GOOD.id),
-    "the backup is refused": ({"safety": REFUSAL}, "backup", None),
-    "no copy at all": ({"safety": DAMAGED, "file": REFUSAL}, "backup file", None),
+    "the backup is refused": ({"safety": REFUSAL}, "backup open", None),
+    "no copy at all": ({"safety": DAMAGED, "file": REFUSAL}, "backup file open", None),
+    "a host has let applications in": ({"stays_closed": False}, "backup filling open", None),
+    "no copy, and keys are missing": ({"safety": REFUSAL, "closed": True}, "backup", None),
     "interrupted": ({"earlier_copy": "first", "later_copies": []}, f"backup {REPLACES}", "first"),
-    "some keys": ({"options": {"match": "a*"}}, "file copy", "file"),
+    "some keys": ({"options": {"match": "a*"}}, "file copy over", "file"),
+    "some keys, none overwritten": ({"options": {"match": "a*"}, "keys": 0}, "file copy over", ""),
     "some keys, no copy at all": ({"options": {"match": "a*"}, "file": REFUSAL}, "file", None),
     "under new names": ({"options": {"match": "a*", "prefix": "p"}}, "copy", ""),
-    "over such names": ({"options": {"match": "a*", "prefix": "p", "replace": True}}, "file copy", "file"),
+    "over such names": ({"options": {"match": "a*", "prefix": "p", "replace": True}}, "file copy over", "file"),
 }  # fmt: skip
 
 
@@ -114,7 +129,8 @@ CASES = {
 def test_keys_are_saved_before_they_are_replaced(case, monkeypatch):
     arguments, expected, copy = CASES[case]
     done, result = restore(monkeypatch, **arguments)
-    assert (done, result and result.replaced_keys_copy) == (f"check {expected}", copy)
+    first = "check" if "match" in arguments.get("options", ()) else "check close"
+    assert (done, result and result.replaced_keys_copy) == (f"{first} {expected}", copy)
 
 
 @pytest.mark.parametrize(("closed", "copies"), [(False, ["second", GOOD.id]), (True, ["second"])])

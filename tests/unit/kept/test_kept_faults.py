@@ -143,16 +143,17 @@ async def test_the_values_are_saved_before_they_are_overwritten(
     calls, live = Calls(monkeypatch, answers), side_with()
     calls.stub(undo, "require_storable")
     calls.skip(undo, run_temporary_server=nullcontext(AsyncMock(save=calls.coroutine("save"))))
-    monkeypatch.setattr(undo, "copy_keys", copied := AsyncMock())
+    monkeypatch.setattr(undo, "save_keys", copied := AsyncMock())
     loaded, deployment = (
         Fake(keys=side_with(), work=tmp_path, binary=Fake(path="server")),
         Fake(local_state=Fake(folder=tmp_path)),
     )
     await calls.check(
-        undo.prepare_undo(deployment, loaded, live, [MISSING], to_replace, calls.emit), expected
+        undo.prepare_undo(deployment, loaded, live, [MISSING], to_replace, values := object(), calls.emit),
+        expected,
     )
     assert [call.args[3] for call in copied.call_args_list] == saved
-    assert [call.args[0] is live for call in copied.call_args_list] == [
+    assert [call.args[0] is live and call.args[4] is values for call in copied.call_args_list] == [
         keys == [b"changed"] for keys in saved
     ]
 

@@ -68,9 +68,9 @@ def opened(value):
 async def test_a_restore_overwrites_only_what_was_asked_for(copy, options, fault, expected, monkeypatch):
     written, state = [], state_of(copy)
 
-    async def copy_keys(source, target, node, keys, replace):
+    async def copy_keys(source, target, node, keys, replace, saved):
         written.extend((key, replace) for key in keys)
-        return Fake(written=0, replaced=0)
+        return Fake(written=0, replaced=0, kept=0)
 
     side = Fake(select=AsyncMock(), nodes=[None])
     deployment = Fake(locked=opened(None), spec=Fake(name="shop", modules=["json"]), journal=Mock())

@@ -39,8 +39,10 @@ class Target:
 
     all = pipeline
 
-    async def call(self, name, key, *words):
+    async def call(self, name, key=None, *words):
         match name:
+            case "PING":
+                pass
             case b"RESTORE" if self.refuses:
                 return ReplyError(self.refuses)
             case b"RESTORE" if key in self.keys and "REPLACE" not in words:
@@ -58,6 +60,23 @@ class Target:
             case _:
                 self.keys[key] = "new"
         return b"OK"
+
+
+class Saved:
+    """``SavedValues`` of a ``Target``. An application then writes the keys ``meanwhile``."""
+
+    def __init__(self, values=(), meanwhile=()):
+        self.values, self.meanwhile = dict(values), meanwhile
+
+    async def add_present(self, node, keys):
+        self.values |= {key: node.keys.get(key) for key in keys}
+
+    async def overwrite(self, target, writes):
+        target.keys.update(self.meanwhile)
+        return [
+            await target.call(*command) if target.keys.get(key) == self.values.get(key) else None
+            for key, command in writes
+        ]
 
 
 def key_info(key, kind="string", large=False):
@@ -79,6 +98,8 @@ def compare(monkeypatch, module):
     ("equal", "new", {"replace": True}, "new", "same"),
     ("different", "own", {}, "own", "kept"),
     ("different, with replace", "own", {"replace": True}, "new", "replaced"),
+    ("its value is saved", "own", {"replace": True, "saved": Saved({b"k": "own"})}, "new", "replaced"),
+    ("written after the saving", "own", {"replace": True, "saved": Saved({b"k": "old"})}, "own", "kept"),
 ])  # fmt: skip
 async def test_an_existing_key_is_overwritten_only_on_request(
     way, before, options, after, counter, monkeypatch
@@ -101,6 +122,25 @@ async def test_a_key_that_an_application_writes_during_the_copy_stays(monkeypatc
     assert (target.keys, result.kept) == ({b"k": "own"}, 1)
 
 
+@table(("refuses", "scripts", "by_payload", "by_value"), [
+    ("its payload is saved", "", True, 1, []),
+    ("it is saved by commands", "NOPERM no", True, 0, [b"k"]),
+    ("no script can check a payload", "", False, 1, [b"k"]),
+])  # fmt: skip
+async def test_a_saved_value_is_noted_in_a_form_that_can_be_checked(
+    refuses, scripts, by_payload, by_value, monkeypatch
+):
+    saved, into = Mock(add_values=AsyncMock()), Target({}, refuses)
+
+    def save(source, target, node, keys):
+        node.allows_scripts = scripts
+        return copying.save_keys(source, target, node, keys, saved)
+
+    monkeypatch.setattr(copying, "copy_keys", save)
+    assert await copy_one(monkeypatch, into, key_info(b"k")) == 1
+    assert (saved.add_payload.call_count, saved.add_values.call_args.args[2]) == (by_payload, by_value)
+
+
 async def copy_one(monkeypatch, target, info, meanwhile=(), **options):
     async def write_pieces(_, __, ___, temporary, **____):
         target.keys.update(meanwhile)
@@ -118,21 +158,27 @@ async def copy_one(monkeypatch, target, info, meanwhile=(), **options):
     return await copying.copy_keys(Mock(), target, node, [info.key], **options)
 
 
-@table(("now", "replaced", "after"), [
-    ("an added key", "new", None, None),
-    ("an added key that was changed since", "own", None, "own"),
-    ("a replaced key", "new", "old", "old"),
-    ("a replaced key that was changed since", "own", "old", "own"),
-    ("a replaced key that was deleted since", None, "old", None),
+@table(("now", "meanwhile", "replaced", "after"), [
+    ("an added key", "new", {}, None, None),
+    ("an added key that was changed since", "own", {}, None, "own"),
+    ("an added key that is changed after the comparison", "new", {b"k": "own"}, None, "own"),
+    ("a replaced key", "new", {}, "old", "old"),
+    ("a replaced key that was changed since", "own", {}, "old", "own"),
+    ("a replaced key that is changed after the comparison", "new", {b"k": "own"}, "old", "own"),
+    ("a replaced key that was deleted since", None, {}, "old", None),
 ])  # fmt: skip
-async def test_undo_changes_only_what_the_restore_has_left(now, replaced, after, monkeypatch, tmp_path):
+async def test_undo_changes_only_what_the_restore_has_left(
+    now, meanwhile, replaced, after, monkeypatch, tmp_path
+):
     live, old = (Target({b"k": value} if value else {}) for value in (now, replaced))
     sides = {"written-1.rdb": Target({b"k": "new"}), "replaced-1.rdb": old}
     for name in sides:
         (tmp_path / name).touch()
 
-    async def copy_keys(source, target, _, keys, *, replace=False):
-        target.keys |= {key: source.keys[key] for key in keys if replace or key not in target.keys}
+    async def copy_keys(source, target, _, keys, *, replace, saved):
+        same = [key for key in keys if target.keys[key] == saved.values[key]]
+        target.keys |= {key: source.keys[key] for key in same}
+        return Stub(kept=len(keys) - len(same))
 
     deployment = Mock(local_state=Stub(folder=tmp_path), locked=lambda _: nullcontext())
     stand_ins = {
@@ -141,6 +187,7 @@ async def test_undo_changes_only_what_the_restore_has_left(now, replaced, after,
         "_loaded": lambda path, *_: nullcontext(sides[path.name]),
         "for_each_batch": lambda side, each: each(side, list(side.keys)),
         "key_infos": AsyncMock(side_effect=lambda node, keys: [key_info(k) if k in node.keys else None for k in keys]),
+        "SavedValues": lambda: Saved(meanwhile=meanwhile),
         "copy_keys": copy_keys, "begin_change": AsyncMock(), "save_snapshots": AsyncMock(),
         "binary_at": AsyncMock(return_value=Stub(path="server")),
     }  # fmt: skip

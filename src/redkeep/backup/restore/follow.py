@@ -12,10 +12,11 @@ from typing import Any
 
 from redkeep.backup.backups import local_time
 from redkeep.backup.restore.closing import stays_closed
-from redkeep.backup.restore.request import Restored, RestoreOptions
-from redkeep.backup.safetycopy import save_to_file
+from redkeep.backup.restore.request import OVERWRITTEN, Restored, RestoreOptions
+from redkeep.backup.safetycopy import keep_only_overwritten, save_to_file
 from redkeep.errors import HostError, RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of_deployment
+from redkeep.keys.savedvalues import unpack
 from redkeep.messages import joined, tr
 from redkeep.messages.recognition import recognized
 from redkeep.model.advice import Run
@@ -97,7 +98,13 @@ async def follow(
             emit(Note(stays_closed()))
         raise last.error
     try:
-        return Restored.from_record(last.result)
+        result = Restored.from_record(last.result)
+        if options.match and result.replaced_keys_copy:
+            hashes = await leader.host.read(f"{leader.folder}/work/{OVERWRITTEN}") or b""
+            await keep_only_overwritten(
+                deployment, result.replaced_keys_copy, unpack(hashes.decode()), None, emit
+            )
+        return result
     except MALFORMED:
         raise JOB.damaged(tr("host {host}: {folder}", host=leader.host.name, folder=leader.folder)) from None
 

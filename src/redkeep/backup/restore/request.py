@@ -29,6 +29,8 @@ from redkeep.model.state.requests import RestoreRequest
 from redkeep.model.values import Value
 from redkeep.wire import replies
 
+#: A file in the leader's work folder, with the packed ``SavedValues.overwritten`` of all jobs.
+OVERWRITTEN = "overwritten"
 _MAX_LISTED_DIFFERENCES = 100
 _NOT_STORED = ("finished_only", "doubtful", "again", "as_stored")
 _LOCAL = ("into", "out", "server")
@@ -195,13 +197,16 @@ class SavedFile(Value):
     keys: int
     #: the server program that wrote it; ``None`` for the bundled Valkey
     server: Path | None
+    #: for a restore of some keys: ``SavedValues.fingerprints``, packed
+    fingerprints: str = ""
 
     def as_json(self) -> dict[str, Any]:
-        return {"path": self.path, "keys": self.keys, "server": self.server and str(self.server)}
+        return vars(self) | {"server": self.server and str(self.server)}
 
     @classmethod
     def from_json(cls, document: dict[str, Any]) -> SavedFile:
-        return cls(document["path"], document["keys"], document["server"] and Path(document["server"]))
+        server = document["server"] and Path(document["server"])
+        return cls(document["path"], document["keys"], server, document.get("fingerprints", ""))
 
 
 class Copied(Value):
@@ -216,6 +221,8 @@ class Copied(Value):
     refused_libraries: Mapping[str, str] = field(default_factory=dict)
     #: whether each server has the keys in a file already
     on_disk: bool = False
+    #: how many keys had another value, and were overwritten
+    overwritten: int = 0
 
     def __add__(self, other: Copied) -> Copied:
         return Copied(
@@ -224,6 +231,7 @@ class Copied(Value):
             self.existing + other.existing,
             (*self.differences, *other.differences)[:_MAX_LISTED_DIFFERENCES],
             {**self.refused_libraries, **other.refused_libraries},
+            overwritten=self.overwritten + other.overwritten,
         )
 
     def as_json(self) -> dict[str, Any]:
@@ -258,7 +266,7 @@ class Restored:
     revived: int = 0
     #: keys that the servers evicted during the restore
     evicted: int = 0
-    #: write commands of applications that came after the safety copy had begun, and were deleted
+    #: write commands that came after the safety copy had begun, and were deleted: the lock-out leaves users of the owner
     unsaved_writes: int = 0
     #: keys that match the pattern, are not in the backup, and stay
     left_alone: int = 0

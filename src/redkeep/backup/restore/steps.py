@@ -1,4 +1,4 @@
-"""The steps of a restore, in their order: examine, check, save the current keys, delete them, copy, compare, record.
+"""The steps of a restore, in their order: examine, check, stop writes, save the keys, delete them, copy, compare, record.
 
 They run on the hosts (``places/job.py``) or on the operator's computer (``places/here.py``). Each of the two is a
 ``Place``.
@@ -6,6 +6,8 @@ They run on the hosts (``places/job.py``) or on the operator's computer (``place
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -14,6 +16,7 @@ from redkeep.backup.expired import KeyCounts
 from redkeep.backup.owners import Owner
 from redkeep.backup.restore.closing import (
     close_deployment,
+    closed_primaries,
     is_closed,
     open_deployment_again,
     reset_settings,
@@ -48,7 +51,7 @@ class Records(Protocol):
         """Records on all hosts that a restore is unfinished, or that none is."""
 
     async def close_files(self, closed: bool) -> None:
-        """``close_files`` of ``closing.py`` on all hosts."""
+        """``close_files`` of ``keys/lockout.py`` on all hosts."""
 
     async def record_owner(self, owner: Owner) -> None:
         """Stores this record of the owner on the hosts and in the store, with the time of the restore."""
@@ -64,6 +67,9 @@ class Place(Records, Protocol):
 
     async def approve(self, approval: Approval) -> bool: ...
 
+    async def reopen_if_abandoned(self) -> None:
+        """``reopen_if_abandoned`` of ``keys/lockout.py`` on all hosts."""
+
     async def back_up(self) -> Backup:
         """Takes a backup of the target's keys."""
 
@@ -78,6 +84,9 @@ class Place(Records, Protocol):
 
     async def copy(self) -> Copied:
         """``Part.copy`` for all snapshots."""
+
+    async def copy_over(self, saved: SavedFile) -> Copied:
+        """Like ``copy``, but overwrites only values that this file has. It then loses all other keys."""
 
     async def stage(self) -> bool:
         """Gives each primary a file to load, and changes nothing else. Returns false if the keys have to be copied."""
@@ -102,13 +111,16 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
     if options.replaces_all:
         copied, record = await _replace_all(plan, target, place, found, result, emit)
     else:
-        if options.saves_matching_keys:
-            saved = await place.save_to_file()
-            result.replaced_keys_copy, result.server, matching_before = saved.path, saved.server, saved.keys
+        saved = await place.save_to_file() if options.saves_matching_keys else None
         place.begin()
         if plan.left_behind:
             await place.leave_behind()
-        copied = await _copy(target, place, result)
+        evicted_before = await evicted_keys(target)
+        copied = await (place.copy_over(saved) if saved else place.copy())
+        result.evicted = max(0, await evicted_keys(target) - evicted_before)
+        if saved:
+            result.replaced_keys_copy = saved.path if copied.overwritten else ""
+            result.server, matching_before = saved.server, saved.keys
 
     for name, refused in copied.refused_libraries.items():
         warning = tr(
@@ -186,11 +198,24 @@ def not_recorded(error: RedkeepError) -> Note:
     )
 
 
-async def _copy(target: Primaries, place: Place, result: Restored) -> Copied:
-    evicted_before = await evicted_keys(target)
-    copied = await place.copy()
-    result.evicted = max(0, await evicted_keys(target) - evicted_before)
-    return copied
+@contextlib.asynccontextmanager
+async def _writes_stopped(target: Primaries, place: Place, emit: Emit) -> AsyncIterator[bool]:
+    """Applications can only read. They can write again if the block fails, unless an earlier restore keeps them out.
+
+    Yields whether all primaries were closed already.
+    """
+    closed = await closed_primaries(target)
+    try:
+        if not closed:
+            await place.reopen_if_abandoned()
+        await close_deployment(target, may_read=True)
+        yield closed == len(target.nodes)
+    except BaseException:
+        if not closed:
+            with contextlib.suppress(RedkeepError):  # then the hosts do it
+                await open_deployment_again(target, emit)
+                await place.close_files(False)
+        raise
 
 
 async def _replace_all(
@@ -201,38 +226,33 @@ async def _replace_all(
     After an interrupted restore, its copy stays the one that undoes it. What was written since gets a second copy.
     """
     result.loaded_files = await place.stage()
-    await target.refresh()
-    writes_before = await write_commands(target)
-    saved = ""
-    if plan.options.safety_copy:
-        modules = await modules_of(target)  # they can have indexes without any key
-        if target.databases or any(map(_has_functions, target.nodes)) or (modules and plan.has_store):
-            saved = await _save_all_keys(plan, place, result, emit)
-        elif modules:
-            emit(
-                Note(
-                    tr(
-                        "the deployment has no keys and no backup store. Any indexes are replaced without a copy"
-                    )
-                )
-            )
-    later = list(plan.later_copies or ())
-    if plan.later_copies is None:
-        result.replaced_keys_copy = saved
-    else:
-        if saved and not await is_closed(target):
-            later.append(saved)
-        result.replaced_keys_copy = plan.earlier_copy
-        result.later_keys_copies = later or [saved] * bool(saved)
-    place.begin()
-    request = RestoreRequest(tuple(plan.arguments), plan.origin).record(plan.target, released="id")
-    record = {**request, "stage": "filling", "kept": result.replaced_keys_copy, "later": later}
-    record["files"] = result.loaded_files
-    await place.put_request(record)
-    if plan.left_behind:
-        await place.leave_behind()
-    try:
+    async with _writes_stopped(target, place, emit) as was_closed:
+        await target.refresh()
+        writes_before = await write_commands(target)
+        saved = await _save_all_keys(plan, target, place, result, emit) if plan.options.safety_copy else ""
+        later = list(plan.later_copies or ())
+        if plan.later_copies is None:
+            result.replaced_keys_copy = saved
+        else:
+            if saved and not was_closed:
+                later.append(saved)
+            result.replaced_keys_copy = plan.earlier_copy
+            result.later_keys_copies = later or [saved] * bool(saved)
+        place.begin()
+        request = RestoreRequest(tuple(plan.arguments), plan.origin).record(plan.target, released="id")
+        record = {**request, "stage": "filling", "kept": result.replaced_keys_copy, "later": later}
+        record["files"] = result.loaded_files
+        await place.put_request(record)
+        if plan.left_behind:
+            await place.leave_behind()
         await place.close_files(True)
+        if not await is_closed(target):  # a host has lost its lock, and has taken this restore for dead
+            raise RedkeepError(
+                tr("applications could write again while their keys were saved; no key was changed"),
+                where=target.title,
+                next=tr("run the same command again"),
+            )
+    try:
         replicas = await close_deployment(target)
         closed = await write_commands(
             target
@@ -296,11 +316,21 @@ async def _flush(target: Primaries) -> None:
     )
 
 
-async def _save_all_keys(plan: RestorePlan, place: Place, result: Restored, emit: Emit) -> str:
+async def _save_all_keys(
+    plan: RestorePlan, target: Primaries, place: Place, result: Restored, emit: Emit
+) -> str:
     """Returns the ID of a verified backup, or the path of an RDB file if the store is missing or does not work.
 
-    Raises ``RefusedError`` if there is no copy.
+    The result is empty if there is nothing to save. Raises ``RefusedError`` if there is no copy.
     """
+    modules = await modules_of(target)  # they can have indexes without any key
+    if not (target.databases or any(map(_has_functions, target.nodes)) or (modules and plan.has_store)):
+        if modules:
+            note = tr(
+                "the deployment has no keys and no backup store. Any indexes are replaced without a copy"
+            )
+            emit(Note(note))
+        return ""
     emit(Note(tr("backing up the current keys first")))
     if plan.has_store:
         try:

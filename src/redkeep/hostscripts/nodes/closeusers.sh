@@ -1,6 +1,7 @@
 #!/bin/sh
 # Switches the applications' users off in the aclfiles of all servers below $BASE if $CLOSED is set, and on again if it is
 # empty. $MARK and $ACCOUNT are CLOSED_MARK and ACCOUNT_MARK of planning/hostfiles/acl.py. Root owns these folders.
+rm -rf "$BASE/reopen" || exit 1 # ends reopen.sh
 for file in "$BASE"/[0-9]*/conf/users.acl; do
     [ -f "$file" ] || continue
     sed -E -e "s/ off $MARK\$//" -e "${CLOSED:+/^user (default reset on|[^ ]+ reset on .*$ACCOUNT)/s/\$/ off $MARK/}" \

@@ -1,8 +1,8 @@
 """The stages of a restore of all keys, and how an interrupted one continues. ``backup/restore/`` runs the steps.
 
-    examined -> saved -> closed -> filling -> FILLED -> opened -> persisted -> done
+    examined -> read-only -> saved -> closed -> filling -> FILLED -> opened -> persisted -> done
 
-The hosts store "filling" before applications are refused, and "filled" before they are let in again. No other stage
+The hosts store "filling" before applications are refused for good, and "filled" before they are let in again. No other stage
 changes a decision. From "filled" on, applications may have written, so continuing deletes nothing.
 """
 
@@ -19,7 +19,7 @@ from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.state.requests import RestoreRequest
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.acl import CLOSED, CLOSED_MARK
+from redkeep.planning.hostfiles.acl import is_closed
 
 #: Key in unfinished.json on the hosts. While it is there, backup/main.sh takes no scheduled backups.
 REQUEST_KEY = "restore"
@@ -63,7 +63,7 @@ def facts_of(observed: Observed) -> Facts:
     return Facts(
         any(LockHolder.read(facts.lock_holder).kind == "restore" for facts in observed.facts.values()),
         {name: view.info for name, view in primaries.items()},
-        all(any(CLOSED in line or CLOSED_MARK in line for line in view.acl) for view in primaries.values()),
+        all(any(map(is_closed, view.acl)) for view in primaries.values()),
     )
 
 

@@ -53,13 +53,13 @@ ENDPOINT = "endpoint"
 GUEST = "redkeep-restore"
 #: The account with which Redkeep tests what applications see while ``APP`` is switched off.
 TESTER = "redkeep-test"
-#: The start of the only key pattern of applications while a restore replaces all keys (backup/restore/closing.py).
+#: The start of a key pattern of applications while a restore or a migration replaces all keys (keys/lockout.py).
 CLOSED = "~redkeep:closed-by-restore:"
 
 # A user cannot have a comment, so marks are hashes that no password has.
 #: The start of the hash that tells an account from a user that was added by hand. The rest is a digest of its rules.
 ACCOUNT_MARK = "#" + b"redkeep account ".hex()
-#: The hash of a user that is switched off only until a restore has ended.
+#: The hash of a user that is switched off only until a restore or a migration has ended.
 CLOSED_MARK = "#" + b"redkeep: closed during a restore".hex()
 #: The start of the name of an account's password, as in ``Secrets.previous`` and the local state.
 ACCOUNT_ROLE = "account:"
@@ -340,6 +340,15 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
 
 def is_account(line: str) -> bool:
     return f" {ACCOUNT_MARK}" in line
+
+
+def is_application(line: str) -> bool:
+    return line.split()[1] == APP or is_account(line)
+
+
+def is_closed(line: str) -> bool:
+    """Whether ``keys/lockout.py`` has taken this user's rights away."""
+    return CLOSED in line or CLOSED_MARK in line
 
 
 def removed_accounts(wanted: Iterable[str], listed: Iterable[str]) -> list[str]:

@@ -13,8 +13,8 @@ import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from redkeep.backup.restore.closing import close_server
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
+from redkeep.keys.lockout import close_server
 from redkeep.keys.primaries import Primary, read_primary
 from redkeep.messages import tr
 from redkeep.model.advice import Run

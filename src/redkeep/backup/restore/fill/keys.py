@@ -18,6 +18,7 @@ from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.moduledata import module_types, types_outside_keys
 from redkeep.keys.newer import warn_if_untested
 from redkeep.keys.primaries import Primaries, Primary
+from redkeep.keys.savedvalues import SavedValues
 from redkeep.keys.tempserver import Binary, TemporaryServer, free_memory
 from redkeep.messages import tr
 from redkeep.model.events import Emit
@@ -55,6 +56,8 @@ class Part:
         #: the bytes of memory that the largest snapshot needs
         self.largest = 0
         self._prepared: set[Path] = set()
+        #: if set, the only values that ``copy`` may overwrite
+        self.saved: SavedValues | None = None
 
     async def examine(self, primaries: Mapping[str, str] | None = None) -> Examination:
         """Loads every snapshot into a temporary server, for the guards. Changes nothing in the target.
@@ -141,7 +144,9 @@ class Part:
         target, options, emit = self._target, self._options, self._emit
         libraries = {} if options.match else await copy_functions(source, target, replace=True)
         replace = options.replace or not options.prefix
-        copied = await copy(source, target, match=options.pattern, replace=replace, emit=emit)
+        copied = await copy(
+            source, target, match=options.pattern, replace=replace, saved=self.saved, emit=emit
+        )
         # RESTORE has verified the checksum of each value of a module.
         compared = await compare(
             source, target, match=options.pattern, extra=False, module_values=False, emit=emit
@@ -149,7 +154,8 @@ class Part:
         return Copied(
             keys=compared.equal + compared.different,
             different=compared.different,
-            existing=copied.replaced + copied.same,
+            existing=copied.replaced + copied.same + copied.kept,
+            overwritten=copied.replaced,
             differences=tuple(compared.differences),
             refused_libraries={name: refused for name, refused in libraries.items() if refused},
         )

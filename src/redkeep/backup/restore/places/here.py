@@ -15,7 +15,6 @@ from redkeep.backup.download import needs_redis, temporary_folders
 from redkeep.backup.expired import KeyCounts
 from redkeep.backup.hosts import record_owner, script_on
 from redkeep.backup.owners import Owner
-from redkeep.backup.restore.closing import close_files
 from redkeep.backup.restore.fill.keys import Part, download_all
 from redkeep.backup.restore.guards import Examination
 from redkeep.backup.restore.request import (
@@ -25,8 +24,10 @@ from redkeep.backup.restore.request import (
     SavedFile,
 )
 from redkeep.backup.restore.steps import run_steps
-from redkeep.backup.safetycopy import empty_server, save_to_file
+from redkeep.backup.safetycopy import empty_server, keep_only_overwritten, save_to_file
+from redkeep.keys.lockout import close_files, reopen_if_abandoned
 from redkeep.keys.primaries import Primaries
+from redkeep.keys.savedvalues import SavedValues, unpack
 from redkeep.keys.tempserver import binary_at
 from redkeep.model.events import Approval, Approve, Emit
 from redkeep.model.slots import pattern_slot
@@ -108,6 +109,15 @@ class _ThisComputer(RecordsOverSsh):
     async def approve(self, approval: Approval) -> bool:
         return await self.ask(approval)
 
+    async def reopen_if_abandoned(self) -> None:
+        deployment, systemd = self.deployment, self.state.observation.systemd
+        await asyncio.gather(
+            *(
+                reopen_if_abandoned(host, deployment.layout, deployment.secrets.admin, systemd=systemd)
+                for host in deployment.fleet.reachable_hosts.values()
+            )
+        )
+
     async def back_up(self) -> Backup:
         return await take_while_locked(
             self.deployment, await current_state(self.deployment), "restore", self.emit
@@ -128,6 +138,15 @@ class _ThisComputer(RecordsOverSsh):
 
     async def copy(self) -> Copied:
         return await self.part.copy()
+
+    async def copy_over(self, saved: SavedFile) -> Copied:
+        self.part.saved = values = SavedValues()
+        values.fingerprints = unpack(saved.fingerprints)
+        copied = await self.part.copy()
+        await keep_only_overwritten(
+            self.deployment, saved.path, values.overwritten, self.plan.options.server, self.emit
+        )
+        return copied
 
     async def stage(self) -> bool:
         return False

@@ -150,6 +150,7 @@ async def start_on_hosts(
             "servers": servers if gets_keys else servers | {"login": guest},
             "record": deployment.unfinished.record if gets_keys else None,
             "own_servers": own_servers,
+            "systemd": side.state.observation.systemd,
             "snapshots": [s.name for s in share],
             "loading": {snapshot.name: primary for snapshot, primary in loading.items()},
             "binary": programs.get(name),

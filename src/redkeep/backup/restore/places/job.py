@@ -26,7 +26,6 @@ from redkeep.backup.download import temporary_folders
 from redkeep.backup.expired import KeyCounts
 from redkeep.backup.owners import Owner
 from redkeep.backup.reading import Script
-from redkeep.backup.restore.closing import close_files
 from redkeep.backup.restore.fill.keys import Part, download_all
 from redkeep.backup.restore.fill.loading import Loading
 from redkeep.backup.restore.fill.sources import Sources, memory_of
@@ -34,14 +33,16 @@ from redkeep.backup.restore.guards import Examination
 from redkeep.backup.restore.modulerules import needs_files
 from redkeep.backup.restore.places.guest import remove_guest
 from redkeep.backup.restore.places.relay import relayed_script
-from redkeep.backup.restore.request import Copied, RestorePlan, SavedFile
+from redkeep.backup.restore.request import OVERWRITTEN, Copied, RestorePlan, SavedFile
 from redkeep.backup.restore.steps import run_steps
 from redkeep.backup.snapshotsources import snapshot_sources
 from redkeep.errors import EngineError, LockedError, RedkeepError, RefusedError, UnreadableData, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.keys.direct import connect_described, primaries_described
+from redkeep.keys.lockout import close_files, reopen_if_abandoned
 from redkeep.keys.memoryguard import available_memory
 from redkeep.keys.primaries import Primaries
+from redkeep.keys.savedvalues import HASH_DIGITS, SavedValues, pack, unpack
 from redkeep.keys.tempserver import binary_at
 from redkeep.messages import tr
 from redkeep.model.advice import Run
@@ -50,7 +51,7 @@ from redkeep.model.hostfiles import RemoteFile
 from redkeep.model.modules.installed import load_lines
 from redkeep.model.state.missedchanges import BEHIND, Missed, hosts_behind
 from redkeep.model.typed.sizes import human
-from redkeep.planning.backup.restore import REQUEST_KEY
+from redkeep.planning.backup.restore import REQUEST_KEY, is_filled
 from redkeep.planning.hostfiles.acl import GUEST
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.memory.budget import load_needs
@@ -65,6 +66,8 @@ from redkeep.tasks import in_background
 #: A question is given up after this time without a sign of an operator.
 _ANSWER_SECONDS = 120.0
 _PING_SECONDS = 2.0
+#: The number of hashes in one message between jobs, which is the name of a connection.
+_HASHES = 10_000
 
 
 async def work(request: dict[str, Any], context: JobContext) -> Any:
@@ -149,6 +152,9 @@ class _Host:
             *(
                 self.can_copy,
                 self.lost_by_copying,
+                self.reopen_if_abandoned,
+                self.add_saved,
+                self.pop_overwritten,
                 loading.stage,
                 loading.stage_late,
                 loading.unstage,
@@ -267,6 +273,20 @@ class _Host:
         if self._record:
             await close_files(self._local, self.layout, closed=closed)
 
+    async def reopen_if_abandoned(self) -> None:
+        if self._request["own_servers"]:
+            _, password = self._request["servers"]["login"]
+            await reopen_if_abandoned(self._local, self.layout, password, systemd=self._request["systemd"])
+
+    async def add_saved(self, fingerprints: str) -> None:
+        if self._part:
+            self._part.saved = self._part.saved or SavedValues()
+            self._part.saved.fingerprints |= unpack(fingerprints)
+
+    async def pop_overwritten(self) -> str:
+        left = self._part.saved.overwritten if self._part and self._part.saved else set()
+        return pack(left.pop() for _ in range(min(_HASHES, len(left))))
+
     async def copy(self) -> Any:
         return (await self._part.copy() if self._part else Copied()).as_json()
 
@@ -322,7 +342,7 @@ class _Hosts:
         self._team, self._own, self._began = team, own, began
         #: what ``places/hosts.py`` reads
         self._state: dict[str, Any] = {"begun": False, "journal": [], "question": None}
-        self._questions, self._files, self._incoming = 0, False, 0
+        self._questions, self._files, self._incoming, self._is_filled = 0, False, 0, False
         context.report(self._state)
 
     async def unless_cancelled[T](self, steps: Awaitable[T]) -> T:
@@ -369,6 +389,9 @@ class _Hosts:
         if self._own.plan.options.yes:
             return True
         return bool(await self._ask({"text": approval.text}, f"whether to {approval.text.rstrip('?')}"))
+
+    async def reopen_if_abandoned(self) -> None:
+        await self._team.each(self._own.reopen_if_abandoned)
 
     async def back_up(self) -> Backup:
         # The ID is a time of the operator's computer, like those of redkeep backup now, and later than all of them.
@@ -439,16 +462,27 @@ class _Hosts:
             await self._team.dismiss(guests)
             await remove_guest(self._target, or_fail=True)
         await self._team.each(self._own.put_request, request)
+        self._is_filled = is_filled({REQUEST_KEY: request})
 
     async def leave_behind(self) -> None:
         await self._team.each(self._own.leave_behind)
 
     async def close_files(self, closed: bool) -> None:
-        self._report(complete=not closed)
+        self._report(complete=self._is_filled)
         await self._team.each(self._own.close_files, closed)
 
     async def copy(self) -> Copied:
         return sum(map(Copied.from_json, await self._team.each(self._own.copy)), Copied())
+
+    async def copy_over(self, saved: SavedFile) -> Copied:
+        size = _HASHES * HASH_DIGITS
+        for start in range(0, max(1, len(saved.fingerprints)), size):
+            await self._team.each(self._own.add_saved, saved.fingerprints[start : start + size])
+        copied = await self.copy()
+        with (self._context.folder / OVERWRITTEN).open("w", encoding="ascii") as file:
+            while hashes := "".join(await self._team.each(self._own.pop_overwritten)):
+                file.write(hashes)
+        return copied
 
     async def stage(self) -> bool:
         if not self._files:

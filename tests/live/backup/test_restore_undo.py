@@ -1,0 +1,105 @@
+"""The undo of a restore brings back every write that an application had confirmed."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import threading
+import time
+
+import pytest
+import redis
+
+from tests.live.backup.test_restore_guards import back_up, deployed, fill, server, site, undo  # noqa: F401
+from tests.live.servers import until
+from tests.live.site import StoredRequests
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
+NOPERM = redis.exceptions.NoPermissionError
+
+
+@contextlib.contextmanager
+def repeating(action):
+    stop = threading.Event()
+
+    def repeat():
+        while not stop.wait(0.002):
+            action()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+@pytest.mark.safety
+def test_the_safety_backup_has_every_confirmed_write(site, server):  # noqa: F811
+    server.set("counter", 0)
+    backup, client, confirmed, reads = back_up(site), site.client(), [], []
+
+    def write():
+        """Ends at the first refusal, because the undo replaces what is written after the restore."""
+        try:
+            reads.append(client.get("counter")) if reads else confirmed.append(client.incr("counter"))
+        except NOPERM:
+            reads.append(None)
+
+    with repeating(write):
+        restored = site.run("restore", backup, "--yes").ok()
+    undo(site, restored)
+    assert int(server.get("counter")) == confirmed[-1]
+    assert str(confirmed[-1]).encode() in reads, "reads go on while the safety backup is taken"
+
+
+@pytest.mark.safety
+def test_the_undo_of_some_keys_loses_no_write(site, server):  # noqa: F811
+    fill(server, "cart", 3)
+    server.mset({"cart:count": 0, "cart:large": "x" * 300_000})
+    server.rpush("cart:log", *["x" * 100] * 5000)
+    backup, client, confirmed = back_up(site), site.client(), []
+    server.mset({"cart:0": "newer", "cart:large": "y" * 300_000})
+
+    def write():
+        confirmed.append([client.incr("cart:count"), client.rpush("cart:log", "y"), client.incr("cart:new")])
+
+    with repeating(write):
+        restored = site.run("restore", backup, "--keys", "cart:*", "--yes")
+    assert "an application has changed these keys" in restored.text
+    assert server.mget("cart:0", "cart:large") == ["x" * 10, "x" * 300_000]
+    undo(site, restored)
+    assert server.mget("cart:0", "cart:large") == ["newer", "y" * 300_000]
+    count = len(confirmed)
+    assert server.mget("cart:count", "cart:new") == [str(count)] * 2
+    assert server.llen("cart:log") == 5000 + count
+
+
+@pytest.mark.parametrize("victim", [pytest.param("job", marks=pytest.mark.hosts), "--here", "Ctrl-C"])
+def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, server, victim):  # noqa: F811
+    fill(server, "cart", 30)
+    backup, client, users = back_up(site), site.client(), server.acl_list()
+
+    def may_write():
+        with contextlib.suppress(NOPERM):
+            return client.set("cart:0", "newer")
+
+    server.config_set("rdb-key-save-delay", 100_000)
+    command = site.run.argv("restore", backup, "--yes", *["--here"] * (victim == "--here"))
+    try:
+        with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
+            until(lambda: server.info()["rdb_bgsave_in_progress"], seconds=120)
+            assert not may_write()
+            if victim == "job":
+                pid = StoredRequests(server).file.parent / "jobs/restore/pid"
+                os.kill(int(pid.read_text()), signal.SIGKILL)
+            else:
+                process.send_signal(signal.SIGKILL if victim == "--here" else signal.SIGINT)
+    finally:
+        server.config_set("rdb-key-save-delay", 0)
+    until(may_write, seconds=60)
+    assert (server.acl_list(), server.dbsize()) == (users, 30)
+    until(lambda: not server.info()["rdb_bgsave_in_progress"])
+    time.sleep(1)
+    assert site.run("plan", "--json").ok().json["steps"] == []
