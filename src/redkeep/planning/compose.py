@@ -121,6 +121,8 @@ class ComposeInputs(Value):
     held_maxmemory: int = 0
     #: the result of ``wanted_series``
     series: Mapping[str, str] = field(default_factory=dict)
+    #: ``Migration.locks_out``
+    locked_out: bool = False
 
     @cached_property
     def maxmemory(self) -> int:
@@ -381,7 +383,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
         initial_config = "# The server's own file: it keeps its replication state here.\n"
         if spec.mode != "cluster" and (primary := _primary_address(inputs)) != inputs.announced(placed):
             initial_config += f"replicaof {primary[0]} {primary[1]}\n"
-    owner = layout.user or "root"
+    owner, locked_out = layout.user or "root", inputs.locked_out and not sentinel
     # This file comes first, because the others can name a module's commands and settings.
     files = [RemoteFile(paths.modules, modules_conf(modules, placed.host).encode(), 0o644)] if modules else []
     if users and spec.endpoint:
@@ -389,7 +391,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
     if users:
         users += account_users(spec, engine, secrets, sentinel=sentinel, modules=modules)
         users = (*users, *inputs.unmanaged_users.get(placed.name, ()))
-        files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
+        files.append(RemoteFile(paths.acl, acl.aclfile(users, closed=locked_out).encode(), 0o400, owner))
     if not sentinel:
         files.append(RemoteFile(paths.managed, server_file(settings, defaults).encode(), 0o400, owner))
         hook_settings = gate_env(_gate_settings(inputs, placed, installed))
@@ -436,6 +438,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = F
         defaulted=frozenset(defaults),
         engine_defaults=asked,
         plain_files=plain_files,
+        locked_out=locked_out,
     )
 
 

@@ -27,6 +27,7 @@ from redkeep.planning.hostfiles.iptables import uses_iptables
 from redkeep.planning.identity import Identity, gains_sentinels, identities
 from redkeep.planning.memory.maxmemory import limit_until_spread, running_limit
 from redkeep.planning.memory.reserve import with_reserves
+from redkeep.planning.migrate.record import Migration
 from redkeep.planning.modules.wanted import wanted_modules
 from redkeep.planning.network.addresses import AddressPlan, TlsDecision
 from redkeep.planning.observation import Credentials, Observation
@@ -154,6 +155,7 @@ def compose_inputs(
     )
     unreachable_removed = [host for host in membership.removed_hosts if host not in reachable]
     partner = Partner.read(seen.unfinished) if request.admits_partner else None
+    migration = Migration.read(seen.unfinished)
     return ComposeInputs(
         spec=allowing_proxies(spec, proxies),
         membership=membership,
@@ -161,6 +163,7 @@ def compose_inputs(
         tls=outlined.tls.on,
         guests=partner.addresses if partner else (),
         tls_goal=tls.goal,
+        locked_out=bool(migration and migration.locks_out),
         secrets=credentials.secrets,
         identity=identity.as_successor_of(identities(hosts).values(), unreachable_removed, request.cleaned),
         layout=seen.layout,

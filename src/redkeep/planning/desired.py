@@ -53,6 +53,8 @@ class DesiredNode(Value):
     engine_defaults: EngineDefaults | None = field(default=None, repr=False)
     #: the files of a server that is still to restart in Cluster mode (``growth/tocluster.py``)
     plain_files: tuple[RemoteFile, ...] = ()
+    #: whether a migration keeps applications from writing. ``acl`` has the rights that they get afterwards.
+    locked_out: bool = False
 
     def step(self, stage: str, action: str, why: str, **args: Any) -> Step:
         return Step(stage, action, self.host, self.name, why, args=args)

@@ -147,9 +147,8 @@ async def _check_writes(
         async with semaphore:
             return await _check_write(deployment, state, node, cluster.me.slots if cluster else ())
 
-    return await asyncio.gather(
-        *(check(node) for node in state.desired.servers if is_primary(observed, node))
-    )
+    open_servers = (node for node in state.desired.servers if not node.locked_out)
+    return await asyncio.gather(*(check(node) for node in open_servers if is_primary(observed, node)))
 
 
 async def _check_proxies(deployment: Session, state: State, observed: Observed) -> list[Check]:

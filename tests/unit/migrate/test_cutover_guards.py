@@ -100,7 +100,7 @@ LOST = "refuse_lost_keys"
 ASK = f"confirm_cutover; {LOST}"
 FIRST = f"{LOST}; run; {ASK}"
 STOP = "store phase=cut-over; stop_writes undo=True; run last=True"
-MOVED = "settle moved; note The deployment has all keys; save_fence; save_copy"
+MOVED = "store phase=moved; open_server; note The deployment has all keys; let_in; save_fence; save_copy"
 END = f"{STOP}; cancel_undo; {MOVED}"
 
 
@@ -129,7 +129,8 @@ async def test_a_cutover_by_copy_ends_complete_or_gives_writes_back(answers, exp
     monkeypatch.setattr(copyswap, "time", Fake(monotonic=lambda: 0, time=lambda: 0.0))
     work = Fake(run=calls.coroutine("run", COPIED))
     calls.stub(
-        copyswap, f"{LOST} refuse_steady_writes allow_writes cancel_undo save_fence save_copy stop_writes"
+        copyswap,
+        f"{LOST} refuse_steady_writes allow_writes cancel_undo save_fence save_copy stop_writes lock_out let_in open_server",
     )
     calls.skip(
         copyswap,
@@ -139,8 +140,8 @@ async def test_a_cutover_by_copy_ends_complete_or_gives_writes_back(answers, exp
         key_work=nullcontext(work), pause_through_proxies=nullcontext(), choose_fence=fence("all"), blocked_writes="none",
         pause_seconds=1, late_user_changes=[], cutover_changes=[], compare_result=Mock(),
     )  # fmt: skip
-    sides = sides_of(calls, open_copy=nullcontext, endpoint="run" in answers)
-    await calls.check(copyswap.last_copy(sides), expected)
+    sides = sides_of(calls, open_copy=lambda: nullcontext(Fake(nodes=[Mock()])), endpoint="run" in answers)
+    await calls.check(copyswap.last_copy(sides), f"lock_out; {expected}")
 
 
 @table(("blocked", "possible", "expected"), [
@@ -196,14 +197,14 @@ SWAPPED = f"{LOST}; check_room; require_modules; store phase=cut-over; _swap_rol
 
 @table(("copied", "answers", "expected"), [
     ("swapped", False, {}, f"{SWAPPED}; settle moved; store"),
-    ("a copy", True, {}, f"{SWAPPED}; save_fence; save_copy"),
+    ("a copy", True, {}, f"{SWAPPED}; let_in; save_fence; save_copy"),
     ("the old server was emptied", False, {LOST: FAILS}, f"{LOST}; EngineError"),
     ("the swap fails", False, {"_swap_roles": FAILS}, f"{SWAPPED}; EngineError"),
 ])  # fmt: skip
 async def test_a_cutover_is_recorded_before_and_after_the_swap(copied, answers, expected, monkeypatch):
     calls = Calls(monkeypatch, answers)
     calls.stub(swap, f"{LOST} check_room require_modules _swap_roles")
-    calls.stub(copyswap, "save_fence save_copy")
+    calls.stub(copyswap, "let_in save_fence save_copy")
     calls.skip(copyswap, "disconnect_clients warn_about_old_members")
     calls.skip(
         swap,
@@ -298,14 +299,14 @@ async def test_a_cancel_says_what_it_deletes(migration, facts, fields, expected,
 ])  # fmt: skip
 async def test_a_copy_is_deleted_after_it_has_left_the_old_server(copied, cluster, expected, monkeypatch):
     calls = Calls(monkeypatch)
-    calls.stub(end, "promote_new delete_all")
+    calls.stub(end, "lock_out promote_new delete_all")
     calls.skip(end, "config_set", config_get={})
     sides = sides_of(calls, {"copied": copied}, into_cluster=cluster)
     sides.open_copy, sides.new.client.call = (
         lambda: nullcontext(Fake(nodes=[Mock()])),
         calls.coroutine("call"),
     )
-    await calls.check(end.delete_copy(sides), expected)
+    await calls.check(end.delete_copy(sides), f"lock_out; {expected}")
 
 
 UNCHECKED = "note warning; confirm"
@@ -369,7 +370,7 @@ async def test_the_old_server_accepts_no_write_after_the_end(step, old_error, bl
     await calls.check(step(sides), expected)
 
 
-SAVED = "write_to_disk; remove_append_only_file; forget_migration"
+SAVED = "write_to_disk; remove_append_only_file; let_in; forget_migration"
 
 
 @table(("migration", "missing", "answers", "expected"), [
@@ -377,15 +378,17 @@ SAVED = "write_to_disk; remove_append_only_file; forget_migration"
     ("cancelled", {"ending": "cancel"}, "", {}, f"end_false_notices; {SAVED}"),
     ("a server cannot save", {}, "", {"has_lost_its_files": True}, f"warn; {SAVED}"),
     ("saving fails", {}, "", {"write_to_disk": FAILS}, "write_to_disk; EngineError"),
-    ("the new server was removed", {}, "removed", {}, "forget_migration"),
-    ("its relay", {"relay": "r"}, "removed", {}, "forget_migration; remove_relay"),
-    ("a relay in use", {"relay": "r"}, "removed", {"relays_in_use": ["r"]}, "forget_migration"),
+    ("the new server was removed", {}, "removed", {}, "let_in; forget_migration"),
+    ("its relay", {"relay": "r"}, "removed", {}, "let_in; forget_migration; remove_relay"),
+    ("a relay in use", {"relay": "r"}, "removed", {"relays_in_use": ["r"]}, "let_in; forget_migration"),
 ])  # fmt: skip
 async def test_the_keys_are_saved_before_a_migration_is_forgotten(
     migration, missing, answers, expected, monkeypatch
 ):
     calls = Calls(monkeypatch, answers)
-    calls.stub(end, "end_false_notices write_to_disk remove_append_only_file forget_migration remove_relay")
+    calls.stub(
+        end, "end_false_notices write_to_disk remove_append_only_file forget_migration remove_relay let_in"
+    )
     calls.skip(end, "close_tunnels has_lost_its_files as_text", relays_in_use=[], lost_files_problem=())
     sides = sides_of(calls, migration, {"missing": missing}, job=AsyncMock())
     sides.state.desired.answering_servers.return_value = [(Mock(), None)]

@@ -32,7 +32,7 @@ async def test_the_checks_before_the_last_copy_keep_the_connections_in_use(monke
         calls.effects.append("silence")
 
     calls.skip(copyswap, "require_named_members require_front check_no_open_slots check_databases")
-    calls.skip(copyswap, "check_still_primary refuse_lost_keys require_storable")
+    calls.skip(copyswap, "check_still_primary refuse_lost_keys require_storable lock_out")
     calls.stub(copyswap, "end_false_notices require_only_keys remember_old_server")
     sides = sides_of(calls, kept_alive=kept_alive, open_copy=nullcontext)
     await calls.check(

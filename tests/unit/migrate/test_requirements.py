@@ -162,7 +162,10 @@ async def test_no_copy_overwrites_keys_that_the_old_server_has_lost(
     calls, answer = Calls(monkeypatch, answers), {"follows": True}
     calls.stub(follow, f"replicate_and_compare replica_result {LOST} require_storable", first_step=answer)
     calls.skip(
-        follow, "open_tunnels remember_old_server compare_result", pause_seconds=1, following_result=RESULT
+        follow,
+        "open_tunnels remember_old_server compare_result lock_out",
+        pause_seconds=1,
+        following_result=RESULT,
     )
     job = AsyncMock(
         **{"look.return_value": Fake(running=running, about=follow.FIRST_STEP), "follow.return_value": answer}
@@ -176,11 +179,11 @@ async def test_no_copy_overwrites_keys_that_the_old_server_has_lost(
 @table(("step", "migration", "expected"), [
     ("after a return", follow.follow_again, {}, "keep_old_files; replicate_from_old"),
     ("a copy does not replicate", follow.follow_again, {"copied": True}, ""),
-    ("from replication to a copy", follow.change_to_copy, {}, "stop_replicating; store copied=True"),
+    ("from replication to a copy", follow.change_to_copy, {}, "lock_out; stop_replicating; store copied=True"),
 ])  # fmt: skip
 async def test_the_old_files_are_kept_before_each_sync(step, migration, expected, monkeypatch):
     calls = Calls(monkeypatch)
-    calls.stub(follow, "keep_old_files replicate_from_old stop_replicating")
+    calls.stub(follow, "keep_old_files replicate_from_old stop_replicating lock_out")
     calls.skip(follow, "open_tunnels remove_append_only_file")
     await calls.check(step(sides_of(calls, migration)), expected)
 

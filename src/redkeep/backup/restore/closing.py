@@ -25,7 +25,9 @@ async def close_deployment(target: Primaries, *, may_read: bool = False) -> set[
         with contextlib.suppress(WireError):
             node = await connecting
             async with node.client:
-                await close_server(node.client, may_read=may_read)
+                # It would skip the transactions of the append-only file that it is loading, and its keys might stay.
+                if not (may_read and node.info.get("loading") == "1"):
+                    await close_server(node.client, may_read=may_read)
             return node.name if node.info.get("role") == "slave" else ""
         return ""
 

@@ -40,7 +40,9 @@ def _denied_commands(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[Node]] = defaultdict(list)
     for node, view in checkup.servers:
         logs = view.config.get("appendonly") == "yes"
-        is_closed = any(CLOSED in line for line in view.acl)  # by a restore, and only in memory
+        is_closed = any(
+            CLOSED in line for line in view.acl
+        )  # by a restore or a migration, and only in memory
         skipped = (
             skipped_writes(view.acl, view.engine, cluster=bool(view.cluster))
             if logs and not is_closed

@@ -13,7 +13,6 @@ from redkeep.keys.primaries import Primary
 from redkeep.messages import tr
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
 from redkeep.migrate.checks.modules import require_modules
-from redkeep.migrate.checks.requirements import check_empty
 from redkeep.migrate.control import REFUSE_WRITES, config_set, is_primary, replication_info
 from redkeep.migrate.copy.keysteps import Json, KeySteps, compare_result
 from redkeep.migrate.copy.keywork import check_keys, first_step
@@ -32,6 +31,7 @@ from redkeep.migrate.replication.link import (
 from redkeep.migrate.replication.tls import local_addresses
 from redkeep.migrate.result import MigrationResult
 from redkeep.migrate.sides import Sides
+from redkeep.migrate.steps.lockout import let_in, lock_out_if_empty
 from redkeep.model.advice import Run
 from redkeep.model.topology import Address
 from redkeep.planning.failover.switchover import NOWHERE
@@ -111,12 +111,12 @@ async def _make_replica(sides: Sides) -> None:
         )
     await stop_monitoring(sides)
     if info["role"] == "master":  # applications might have written to the new server since the first check
-        await sides.new_primaries.refresh()
-        await check_empty(sides)
+        await lock_out_if_empty(sides)
         await _tell_hosts_it_is_empty(sides)
     await prepare_as_replica(sides)
     await remember_old_server(sides)
     await _point_to(sides, local_addresses(sides)[0])
+    await let_in(sides)
 
 
 async def _tell_hosts_it_is_empty(sides: Sides) -> None:

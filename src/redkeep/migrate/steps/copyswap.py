@@ -6,6 +6,7 @@ import asyncio
 import time
 
 from redkeep.errors import RedkeepError
+from redkeep.keys.lockout import open_server
 from redkeep.keys.primaries import Primaries
 from redkeep.messages import tr
 from redkeep.migrate.checks.lateusers import late_user_changes
@@ -31,6 +32,7 @@ from redkeep.migrate.steps.fence import (
     stop_writes,
 )
 from redkeep.migrate.steps.front import cutover_changes, require_front
+from redkeep.migrate.steps.lockout import let_in, lock_out
 from redkeep.migrate.steps.notices import end_false_notices
 from redkeep.migrate.steps.pause import pause_through_proxies
 from redkeep.migrate.steps.sentinels import warn_about_old_members
@@ -52,6 +54,7 @@ _UNBLOCKED = {
 async def last_copy(sides: Sides) -> None:
     """Asks the user itself, because the job that follows the changes must run from before the question."""
     async with sides.kept_alive():
+        await lock_out(sides)
         await require_named_members(sides)
         await require_front(sides)
         await sides.lead_proxies()
@@ -69,6 +72,7 @@ async def verify_copied(sides: Sides) -> None:
 
 async def _complete(sides: Sides, target: Primaries) -> None:
     sides.report(phase="cut-over", way_back=False)
+    await let_in(sides)
     await save_fence(sides)
     async with sides.only_warn(tr("the old server's clients were not disconnected")):
         sides.report(client_details=await disconnect_clients(sides))
@@ -110,7 +114,10 @@ async def _copy_last_changes(sides: Sides, target: Primaries, work: KeyWork, fen
             await allow_writes(sides)
         raise
     pause_ms = None if blocked == "none" else int((time.monotonic() - started) * 1000)
-    await sides.settle("moved", moved_at=time.time(), mark=copied["mark"])
+    # From this record on, no command replaces the keys. Applications wait, so the other servers and the files follow later.
+    await sides.store(phase="moved", moved_at=time.time(), mark=copied["mark"])
+    await asyncio.gather(*(open_server(node.client) for node in target.nodes))
+    await sides.lead_proxies()
     sides.emit(Note(tr("The deployment has all keys, and applications can use it from now on.")))
     sides.report(
         keys=compare_result(copied).equal,

@@ -11,6 +11,7 @@ from redkeep.migrate.replication.replicate import promote_new, set_old_role
 from redkeep.migrate.replication.tls import close_tunnels
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.fence import blocked_writes, choose_fence, save_fence, stop_writes
+from redkeep.migrate.steps.lockout import let_in, lock_out
 from redkeep.migrate.steps.notices import end_false_notices
 from redkeep.migrate.steps.proxies import leave_old_server
 from redkeep.migrate.steps.sentinels import remove_monitor, warn_about_old_members
@@ -185,6 +186,7 @@ async def begin_cancel(sides: Sides) -> None:
 
 
 async def delete_copy(sides: Sides) -> None:
+    await lock_out(sides)
     if not sides.migration.copied:
         await promote_new(sides)
     async with sides.open_copy() as copy:
@@ -221,6 +223,7 @@ async def forget(sides: Sides) -> None:
         await write_to_disk(sides, without=_warn_about_lost_files(sides))
         await remove_append_only_file(sides)
     await close_tunnels(sides)
+    await let_in(sides)  # last, because a repeated --cancel deletes all keys again
     await forget_migration(sides.deployment)
     if (relay := sides.migration.relay) and relay not in relays_in_use(sides.deployment):
         await remove_relay(sides.deployment, relay)

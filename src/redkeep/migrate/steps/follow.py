@@ -34,6 +34,7 @@ from redkeep.migrate.replication.tls import open_tunnels
 from redkeep.migrate.result import Change, MigrationResult
 from redkeep.migrate.sides import Sides
 from redkeep.migrate.steps.front import direct_clients, front_changes, require_front, stand_in_front
+from redkeep.migrate.steps.lockout import lock_out
 from redkeep.migrate.steps.oldfiles import keep_old_files, warn_of_snapshot
 from redkeep.migrate.steps.settings import stop_replicating
 from redkeep.model.events import Note, question
@@ -154,6 +155,7 @@ async def may_begin(sides: Sides) -> None:
 
 
 async def change_to_copy(sides: Sides) -> None:
+    await lock_out(sides)
     await stop_replicating(sides)
     await remove_append_only_file(sides)
     await sides.store(copied=True)
@@ -187,6 +189,7 @@ async def _copy(sides: Sides) -> MigrationResult:
         await open_tunnels(sides, restart=True)
         return await replicate_and_compare(sides)
     if answer is None:
+        await lock_out(sides)
         async with sides.open_copy() as target:
             await refuse_lost_keys(sides, target)
             if sides.resumed:

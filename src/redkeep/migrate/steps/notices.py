@@ -9,6 +9,7 @@ from redkeep.hosts.shell import as_user
 from redkeep.messages import tr
 from redkeep.migrate.container.relay import keep_relay
 from redkeep.migrate.sides import Sides
+from redkeep.migrate.steps.lockout import lock_out_if_empty
 from redkeep.model.copies.kept import possible_losses
 from redkeep.model.topology import NodeView
 from redkeep.run.waiting import wait_for
@@ -20,6 +21,7 @@ _SYNC_SECONDS = 15
 
 async def begin(sides: Sides) -> None:
     await keep_relay(sides)
+    await lock_out_if_empty(sides)
     await sides.store(earlier_copies=[copy.id for copy in sides.state.observed.kept])
     oldcontainer.forget(sides.deployment.local_state)
 

@@ -25,6 +25,7 @@ from redkeep.migrate.replication.skipped import (
     allow_new_writes,
 )
 from redkeep.migrate.sides import Sides
+from redkeep.migrate.steps.lockout import let_in
 from redkeep.migrate.steps.sentinels import disable_failover, enable_failover
 from redkeep.model.plan import Step
 from redkeep.run.waiting import wait_for
@@ -122,3 +123,5 @@ async def open_new(sides: Sides) -> None:
             client = await sides.deployment.fleet.client(node)
             await config_set(client, {name: node.settings[name] for name in CLOSED})
             await sides.rewrite_config(node)
+    if sides.migration.ending != "cancel":
+        await let_in(sides)

@@ -117,5 +117,7 @@ def files_for(node: DesiredNode, observed: Observed, ended: Stage | None = None)
         gate_env = next(file.content.decode() for file in node.files if file.path == node.paths.gate_env)
         texts[node.paths.gate_env] = re.sub(r"(?m)^PERSISTENCE=.*\n", variable, gate_env)
     if ended != "rewrite" and (commands := until_rewritten(node, observed)):
-        texts[node.paths.acl] = aclfile(with_rules(node.acl, [f"+{command}" for command in sorted(commands)]))
+        texts[node.paths.acl] = aclfile(
+            with_rules(node.acl, [f"+{command}" for command in sorted(commands)]), closed=node.locked_out
+        )
     return tuple(replace(f, content=texts[f.path].encode()) if f.path in texts else f for f in node.files)

@@ -17,7 +17,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.edits.heldback import until_rewritten, until_saved
 from redkeep.planning.edits.settings import PERSISTENCE, differing_settings
 from redkeep.planning.engine.upgrade import update_reason, upgrade_reason, with_package_steps
-from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
+from redkeep.planning.hostfiles.acl import removed_accounts, user_changes
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings
 from redkeep.planning.migrate.filesettings import persistence_of
 from redkeep.planning.modules.running import module_reason
@@ -50,7 +50,7 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if reason := upgrade_reason(desired, observed, node, view) or module_reason(desired, node, view):
             restarts[node.name] = reason
             continue  # the restart loads all settings, and the old engine might not support the new ones
-        if acl_changes(node.acl, view.acl, view.engine) or removed_accounts(node.acl, view.acl):
+        if user_changes(node, view.acl, view.engine) or removed_accounts(node.acl, view.acl):
             yield node.step("settings", "set-users", tr("update the Redis users and their passwords"))
         certificate = desired.hosts[node.host].certificate
         old_certificate = bool(certificate and view.certificate and view.certificate != certificate)

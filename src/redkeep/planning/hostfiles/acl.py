@@ -281,9 +281,14 @@ def is_endpoint_user(line: str) -> bool:
     return line.split()[1] == ENDPOINT and granted in ({"+sentinel|get-master-addr-by-name"}, {"+role"})
 
 
-def aclfile(lines: Iterable[str]) -> str:
+def aclfile(lines: Iterable[str], *, closed: bool = False) -> str:
     """Returns the text of an aclfile. The format does not allow comments."""
-    return "".join(line + "\n" for line in lines)
+    return "".join((_closed_line(line) if closed else line) + "\n" for line in lines)
+
+
+def _closed_line(line: str) -> str:
+    """Switches an application's user off, as ``hostscripts/nodes/closeusers.sh`` does."""
+    return f"{line} off {CLOSED_MARK}" if is_application(line) and line.split()[3] == "on" else line
 
 
 def _user_line(
@@ -336,6 +341,16 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
         if not same:
             changes.append(line.removeprefix("user "))
     return tuple(changes)
+
+
+def user_changes(node: DesiredNode, listed: Sequence[str], engine: Engine) -> tuple[str, ...]:
+    """``acl_changes`` for a node. While a migration locks applications out, their users are closed, and stay so."""
+    if not node.locked_out:
+        return acl_changes(node.acl, listed, engine)
+    closed = {line.split()[1] for line in listed if is_closed(line)}
+    return acl_changes(
+        (_closed_line(line) for line in node.acl if line.split()[1] not in closed), listed, engine
+    )
 
 
 def is_account(line: str) -> bool:

@@ -17,6 +17,7 @@ from redkeep.model.typed.targets import parse_target
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.failover.switchover import NOWHERE
+from redkeep.planning.hostfiles.acl import is_application, is_closed
 from redkeep.planning.migrate.record import Migration
 from redkeep.planning.provision import has_lost_its_files
 
@@ -92,6 +93,8 @@ class Facts(Value):
     #: why the old server's modules do not let it replicate from the new one, in any phase
     module_gap: str = ""
     named: Named = ""
+    #: for each user of applications on each running primary of the deployment: whether its writes are refused
+    locked_out: tuple[bool, ...] = ()
 
 
 def new_server(migration: Migration | None, desired: Desired, observed: Observed) -> DesiredNode | None:
@@ -159,6 +162,13 @@ def facts_of(
         _counted_loss(migration, old, view) if view and new == "replica" and not linked else Found(),
         _to_recreate(migration, old, desired, observed),
         module_gap,
+        locked_out=tuple(
+            is_closed(line)
+            for each in views.values()
+            if each.role == "primary"
+            for line in filter(is_application, each.acl)
+            if is_closed(line) or "on" in line.split()
+        ),
     )
 
 

@@ -115,6 +115,11 @@ class Migration(Value):
         return self.phase != "moved" and not self.ending
 
     @property
+    def locks_out(self) -> bool:
+        """Whether applications must not write to the deployment's primaries (``migrate/steps/lockout.py``)."""
+        return self.copied and self.phase != "moved"
+
+    @property
     def proxy_rule(self) -> str:
         """``OldServer.rule``. Empty if the proxies do not need the old server."""
         if self.phase == "following" or self.ending in ("cancel", "abandon", "abandoned"):

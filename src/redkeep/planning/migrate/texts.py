@@ -217,6 +217,15 @@ def status_of(facts: Facts, *, running: bool) -> MigrationStatus:
     )
     if running and state in ("swapping", "returning", "finishing", "cancelling", "abandoning"):
         return MigrationStatus(tr("a step of the migration is running"), Run("status"), True, reshaped, state)
+    if state == "following" and facts.migration.locks_out and facts.locked_out:
+        if all(facts.locked_out):
+            text = joined("; ", [text, tr("this deployment refuses their writes until the cut-over")])
+        elif not facts.missing:
+            text = joined("; ", [text, tr("this deployment accepts writes, which the cut-over would delete")])
+            return MigrationStatus(text, command_of(Request("start"), facts), False, reshaped, state)
+    if state == "moved-final" and any(facts.locked_out) and not running:
+        text = tr("--cut-over was interrupted, and this deployment still refuses the writes of applications")
+        return MigrationStatus(text, command_of(Request("cut-over"), facts), False, reshaped, state)
     if (
         state == "moved"
         and facts.old == "replica"

@@ -26,6 +26,7 @@ from redkeep.model.migrate.otherdeployment import Partner
 from redkeep.model.network.transfer import RateMeter, Transfer
 from redkeep.model.state.missedchanges import hosts_behind
 from redkeep.model.topology import Observed
+from redkeep.model.troubles import Kind
 from redkeep.model.values import Value
 from redkeep.planning.backup import restore
 from redkeep.planning.derive import State
@@ -57,7 +58,7 @@ from redkeep.planning.health.sentinels import (
 )
 from redkeep.planning.health.series import series_conditions
 from redkeep.planning.health.writes import write_conditions
-from redkeep.planning.hostfiles.acl import CLOSED, CLOSED_MARK
+from redkeep.planning.hostfiles.acl import is_closed
 from redkeep.planning.identity import identities
 from redkeep.planning.migrate.record import MIGRATE
 from redkeep.planning.migrate.texts import status_of
@@ -272,9 +273,11 @@ def _change_conditions(
     problem, ways = (step.what, [step.advice]) if step else ("", [])
     yield Condition.unless(problem, "deployment", tr("no restore is half done"), "restore-unfinished", *ways)
     users = (line for view in state.observed.views.values() if view.role == "primary" for line in view.acl)
-    if problem and not holder and any(CLOSED in line or CLOSED_MARK in line for line in users):
-        # The test write is the admin's, and succeeds. The text above explains this answer.
-        yield Condition("writes", tr("applications can write"), "no", "restore-unfinished")
+    uses_old_server = any(node.locked_out for node in state.desired.servers)
+    if not (holder or uses_old_server) and any(map(is_closed, users)):
+        # The test write is the admin's, and succeeds. Another condition explains this answer.
+        kind: Kind = "restore-unfinished" if problem else "migration-stuck" if migration else "drift"
+        yield Condition("writes", tr("applications can write"), "no", kind)
     behind = hosts_behind(deployment.unfinished.requests)
     yield from behind_conditions(behind, state.observed)
     if migration:

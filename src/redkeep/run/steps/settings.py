@@ -13,7 +13,7 @@ from redkeep.planning.accounts.rights import locked_out_users
 from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.settings import is_editable
-from redkeep.planning.hostfiles.acl import acl_changes, removed_accounts
+from redkeep.planning.hostfiles.acl import removed_accounts, user_changes
 from redkeep.planning.hostfiles.redisconf import creation_settings, setting_bytes
 from redkeep.run.context import Context
 from redkeep.run.edits.harm import Harm
@@ -102,7 +102,7 @@ async def set_users(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     listed = [text(line) for line in await client.call("ACL", "LIST")]
-    changes = [line.split() for line in acl_changes(node.acl, listed, node.engine)]
+    changes = [line.split() for line in user_changes(node, listed, node.engine)]
     commands = [("ACL", "SETUSER", *words) for words in changes]
     commands += [("ACL", "DELUSER", name) for name in removed_accounts(node.acl, listed)]
     # A connection that has logged in stays so. One pipeline, so that no interruption leaves it open.
