@@ -93,7 +93,10 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
             migrate(site, url, *(["--ca", str(folder / "ca.crt")] if tls else []))
             command = site.run.argv("migrate", "--cut-over", "--yes", "--applications-ready")
             with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
-                until(lambda: client.config_get("min-replicas-to-write")["min-replicas-to-write"] != "0")
+                until(
+                    lambda: client.config_get("min-replicas-to-write")["min-replicas-to-write"] != "0",
+                    pause=0.005,
+                )
                 process.kill()
             until(lambda: client.set("late", 1))
             until(lambda: "--cut-over was interrupted" in site.run("status").text)
