@@ -73,7 +73,7 @@ async def download_snapshot(
     """Downloads the files of one snapshot into ``folder``, and checks the SHA-256."""
 
     async def download(path: Path, *words: str) -> str:
-        return await _download_file(script, path, words, progress)
+        return await download_file(script, path, words, progress)
 
     if snapshot.chain is None:
         digest = await download(folder / "dump.rdb", "fetch", backup.id, snapshot.name)
@@ -131,7 +131,7 @@ async def download_snapshot(
         await asyncio.to_thread(remove_imports, folder / "dump.rdb", with_keys=True)
 
 
-async def _download_file(script: Script, path: Path, words: Sequence[str], progress: ProgressMeter) -> str:
+async def download_file(script: Script, path: Path, words: Sequence[str], progress: ProgressMeter) -> str:
     """Runs backup/main.sh with the arguments ``words``, saves its output to ``path``, and returns the file's SHA-256.
 
     The download goes through the host, so the operator's computer needs no access to the store.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import bullets, clean, wrapped
@@ -17,7 +18,7 @@ from redkeep.model.copies.lossnotices import (
     missing_writes,
     no_files,
 )
-from redkeep.model.keys.typedpatterns import keys_options, patterns_text
+from redkeep.model.keys.typedpatterns import keys_options, patterns_text, prefix_as_pattern
 from redkeep.model.typed.sizes import human
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 _BEFORE_RESTORE = tr("This copy is from before a restore, which has replaced its keys on purpose.")
 _FOREIGN = tr("This copy has the keys of another server, which do not belong into the deployment.")
 
+_MAX_WITHHELD = 20
 _NOT_YET = tr("If a former primary has only just returned, look again in a minute.")
 
 
@@ -113,12 +115,10 @@ def differences_text(result: Comparisons, request: Request, limit: int) -> str:
                 _indented(text.format(pattern=patterns_text(request.match), count=found.keys, counts=counts))
             )
             lines += _not_lost(found)
-            title = (
-                tr("Only in the copy (lost):")
-                if found.certain
-                else tr("Only in the copy (lost, or deleted since):")
-            )
-            lines += _key_lines(title, found.missing, limit)
+            doubtful = set(found.doubtful)
+            lost = [key for key in found.missing if key not in doubtful]
+            lines += _key_lines(tr("Only in the copy (lost):"), lost, limit)
+            lines += _key_lines(tr("Only in the copy (lost, or deleted since):"), found.doubtful, limit)
             lines += _key_lines(
                 tr("Other value (a write is lost, or the key was changed since):"), found.changed, limit
             )
@@ -158,7 +158,11 @@ def restored_text(result: Comparisons, request: Request) -> str:
                     " Written by an application meanwhile, and left as they are: {count:,}.",
                     count=written.left,
                 )
-            lines += [_indented(counts), *_not_lost(found)]
+            lines += [_indented(counts), *_not_lost(found), *_ends_early(found)]
+            if written.withheld:
+                title = tr("NOT written back (lost, or deleted since): {count:,}", count=written.withheld)
+                lines += _key_lines(title, found.doubtful[:_MAX_WITHHELD], 0)
+                lines += ["    ..."] * (written.withheld > _MAX_WITHHELD)
             if written.saved_to:
                 lines += [
                     _indented(tr("The overwritten values are saved in:")),
@@ -181,27 +185,20 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
     is_waiting = any(found.copy.waiting for found in result.copies)  # such a copy gets another ID
     target = ["--all"] if is_waiting or not request.ids else request.ids
     has_more = any(found.modules_left_out for found in result.copies)
-    options = [
-        *(() if request.match == "*" and not has_more else keys_options(request.match)),
-        *(("--server", request.server) if request.server else ()),
-        *["--all-keys"] * request.all_keys,
-    ]
+    others = [*(("--server", request.server) if request.server else ()), *["--all-keys"] * request.all_keys]
+    options = [*(() if request.match == "*" and not has_more else keys_options(request.match)), *others]
     steps = []
     wanted = [found for found in result.copies if not found.copy.needs_selection]
-    if not restored and any(found.missing for found in wanted):
-        ids = (
-            target if is_waiting or len(wanted) == len(result.copies) else [found.copy.id for found in wanted]
-        )
-        if not all(found.certain for found in wanted if found.missing):
-            steps.append(
-                wrapped(
-                    tr(
-                        "WARNING: It is not known which of these keys were deleted on purpose. "
-                        "Choose the lost ones with --keys PATTERN."
-                    )
-                )
-            )
+    ids = target if is_waiting or len(wanted) == len(result.copies) else [found.copy.id for found in wanted]
+    if not restored and any(len(found.missing) > len(found.doubtful) for found in wanted):
         steps.append(_advice(tr("To write back the missing keys"), Run("kept restore", *ids, *options)))
+    is_done = restored and request.is_selection
+    doubtful = [] if is_done else [key.key for found in wanted for key in found.doubtful]
+    if doubtful:
+        text = tr("A key that may have been deleted on purpose comes back only if --keys names it")
+        pattern = _pattern_of(doubtful) if request.match == "*" else request.match
+        command = Run("kept restore", *ids, "--keys", pattern, *others).conditional
+        steps.append(_advice(wrapped(text), command))
     if (
         not (request.replace or is_waiting)
         and len(result.copies) == len(wanted) == 1
@@ -215,7 +212,9 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
                 wrapped(tr("The deployment's values can be newer, and --replace would undo their changes."))
             )
     lacks_writes = is_waiting or any(found.copy.incomplete for found in result.copies)
-    if not (has_more or lacks_writes) and any(not found.copy.dismissed for found in result.copies):
+    if not (has_more or lacks_writes or (restored and doubtful)) and any(
+        not found.copy.dismissed for found in result.copies
+    ):
         steps.append(
             _advice(
                 tr("To end the notice and delete the old files"), Run("kept dismiss", *target).conditional
@@ -223,6 +222,28 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
         )
     parts = parts or [tr("There is no kept copy with writes that may be missing."), _NOT_YET]
     return "\n\n".join(filter(None, [*parts, *_unreachable(result.unreachable), "\n".join(steps)]))
+
+
+def _pattern_of(keys: Sequence[bytes]) -> str:
+    """Returns the only name, or a pattern for the start that all names have."""
+    start = bytes(
+        a for a, _ in takewhile(lambda pair: pair[0] == pair[1], zip(min(keys), max(keys), strict=False))
+    )
+    printable = bytes(takewhile(lambda byte: 32 <= byte < 127, start)).decode()
+    return prefix_as_pattern(printable) + ("" if {*keys} == {printable.encode()} else "*")
+
+
+def _ends_early(found: Comparison) -> list[str]:
+    """Without an append-only file, a server has its latest writes only in memory."""
+    copy = found.copy
+    if copy.files.keys() != {"dump.rdb"} or not copy.written or copy.written >= (copy.until or 0):
+        return []
+    text = tr(
+        "This copy is a snapshot of {time}. Later writes were in no file, so they cannot come back. "
+        "With `persistence: rdb+aof`, they would.",
+        time=clock_time(copy.written),
+    )
+    return [_indented(text)]
 
 
 def _not_lost(found: Comparison) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 
 from redkeep.errors import RefusedError, UnreadableData, UsageError
 from redkeep.kept.loading import LoadedCopy, load_copy
-from redkeep.kept.lostkeys import lost_keys
+from redkeep.kept.lostkeys import StoredWrites, lost_keys
 from redkeep.kept.records import choose, observed_deployment, require_known_format, unreachable_hosts
 from redkeep.kept.undo import prepare_undo, require_undoable
 from redkeep.kept.waiting import before_next_look, look_now
@@ -39,6 +39,8 @@ from redkeep.run.session import Session
 class Request(Value):
     #: empty: all copies that mean a possible loss
     ids: Sequence[str]
+    #: reads the backup store, which is another capability
+    stored_writes: StoredWrites
     #: a glob pattern, as for SCAN
     match: Patterns = "*"
     #: the program that loads the copies
@@ -47,7 +49,7 @@ class Request(Value):
     replace: bool = False
     #: whether keys count that are known not to be lost writes
     all_keys: bool = False
-    #: whether the user has typed the pattern, and so asks for only a part of the copy
+    #: whether the user has typed the pattern. Only then do keys come back that may have been deleted on purpose.
     is_selection: bool = False
 
 
@@ -68,6 +70,7 @@ class Comparison(Value):
     #: the number of further keys that differ, but are known not to be lost writes
     not_lost: int = 0
     #: as in ``LostKeys``
+    doubtful: Sequence[Difference] = ()
     certain: bool = False
     changed_since: bool = False
     #: whether the copy has data of modules, which is neither compared nor restored
@@ -86,6 +89,7 @@ class Comparison(Value):
             **self.copy.as_json(),
             "keys": self.keys,
             "only_in_copy": [entry(d) for d in self.missing],
+            "maybe_deleted": [entry(d) for d in self.doubtful],
             "other_value": [entry(d) for d in self.changed],
             "before_restore": self.copy.before_restore,
             **self.as_dict("not_lost", "certain", "modules_left_out"),
@@ -102,8 +106,11 @@ class Comparisons(Value):
 
     @property
     def complete(self) -> bool:
-        """False if a copy has files, of which none could be loaded, or data of modules."""
-        return all((c.keys is not None or not c.problems) and not c.modules_left_out for c in self.copies)
+        """False if a copy has files, of which none could be loaded, or data of modules, or if a restore left keys out."""
+        return not any(
+            (c.keys is None and c.problems) or c.modules_left_out or (c.written and c.written.withheld)
+            for c in self.copies
+        )
 
 
 async def show(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
@@ -168,14 +175,19 @@ async def _each_copy(
                 load_copy(deployment, state, copy, request.server, emit) as loaded,
             ):
                 found = await _compare(copy, loaded, live, request.match, emit)
-                if not (request.all_keys or copy.id in replaced):
+                if request.all_keys or copy.id in replaced:
+                    found = replace(found, doubtful=found.missing)
+                else:
                     differing = [*found.missing, *found.changed]
-                    lost = await lost_keys(deployment, state, copy, loaded, live, differing, emit)
+                    lost = await lost_keys(
+                        deployment, state, copy, loaded, live, differing, request.stored_writes, emit
+                    )
                     found = replace(
                         found,
                         missing=[d for d in lost.keys if d.what == "missing"],
                         changed=[d for d in lost.keys if d.what != "missing"],
                         not_lost=len(differing) - len(lost.keys),
+                        doubtful=lost.doubtful,
                         certain=lost.certain,
                         changed_since=lost.changed_since,
                     )
@@ -238,24 +250,28 @@ async def _restore(
                 command=again(*request.ids, "--keys", "*").conditional,
             ),
         )
+    withheld = set() if request.is_selection else set(found.doubtful)
+    missing = [key for key in found.missing if key not in withheld]
+    if not missing and not to_replace:
+        return Written(withheld=len(withheld))
     await require_undoable(live, to_replace)
-    chosen = {(key.database, key.key) for key in (*found.missing, *to_replace)}
+    chosen = {(key.database, key.key) for key in (*missing, *to_replace)}
     await require_storable(loaded.keys, live, databases={database for database, _ in chosen}, only=chosen)
     warn_if_untested(loaded.keys, emit)
-    await require_room(loaded.keys, live, [*found.missing, *to_replace])
+    await require_room(loaded.keys, live, [*missing, *to_replace])
     for problem in found.problems:
         emit(Note(tr("warning  {problem}", problem=problem)))
     text = trn(
         "write {count:,} missing key of {copy} into {deployment}",
         "write {count:,} missing keys of {copy} into {deployment}",
-        len(found.missing),
+        len(missing),
         copy=found.copy.id,
         deployment=deployment.spec.name,
     )
     detail = (
-        ""
-        if found.certain
-        else tr("Keys that were deleted on purpose come back too; --keys PATTERN limits the restore. ")
+        tr("Keys that were deleted on purpose come back too; --keys PATTERN limits the restore. ")
+        if found.doubtful and request.is_selection
+        else ""
     )
     if to_replace:
         text += tr(", and overwrite {count:,} with the old values", count=len(to_replace))
@@ -267,10 +283,10 @@ async def _restore(
     hint = Run("kept show", found.copy.id)
     await confirm(approve, question(text + "?", detail), next=hint)
     values = SavedValues()
-    saved, undo = await prepare_undo(deployment, loaded, live, found.missing, to_replace, values, emit)
-    written = await write_back(loaded.keys, live, found.missing, to_replace, values, emit)
+    saved, undo = await prepare_undo(deployment, loaded, live, missing, to_replace, values, emit)
+    written = await write_back(loaded.keys, live, missing, to_replace, values, emit)
     await save_snapshots(live, emit)
     deployment.journal("kept restore").note(
         tr("{count} keys from {copy}", count=written.restored + written.replaced, copy=found.copy.id)
     )
-    return replace(written, saved_to=saved, undo=undo)
+    return replace(written, saved_to=saved, undo=undo, withheld=len(withheld))

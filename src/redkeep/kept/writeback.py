@@ -32,6 +32,8 @@ class Written(Value):
     undo: Run | None = None
     #: keys that an application has written during the restore, and that stay as they are
     left: int = 0
+    #: missing keys that were not written, because they may have been deleted on purpose
+    withheld: int = 0
 
 
 async def require_room(

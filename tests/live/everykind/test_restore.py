@@ -129,5 +129,5 @@ def test_keys_of_a_kept_copy(build: Build, tmp_path: Path) -> None:
 
     with deployment(build, tmp_path) as site:
         copy_id, _ = keep(site, tmp_path, fill, aof=False)
-        site.run("kept", "restore", copy_id, "--yes").ok()
+        site.run("kept", "restore", copy_id, "--keys", "*", "--yes").ok()
         assert differences(written[0], read(primaries(site))) == []

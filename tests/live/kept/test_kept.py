@@ -20,6 +20,8 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 NAMES = (f"20260301-0215{second:02}" for second in itertools.count())
+#: No primary has its commands since the times that ``keep`` records.
+NAMED = ("--keys", "*")
 
 
 @contextmanager
@@ -151,10 +153,10 @@ def test_restore_writes_missing_keys_and_overwrites_only_when_asked(site, binary
     assert "cart  (database 5)" in text
     assert "\x1b" not in text
 
-    site.run("kept", "restore", copy_id).error(4, "--yes")
+    site.run("kept", "restore", copy_id, *NAMED).error(4, "--yes")
     site.run("kept", "restore", copy_id, "--keys", "order:*", "--yes").ok()
     assert (live.get("order:7"), live.exists("queue")) == ("paid 7", 0)
-    (done,) = site.run("kept", "restore", copy_id, "--yes", "--json").ok().json["copies"]
+    (done,) = site.run("kept", "restore", copy_id, *NAMED, "--yes", "--json").ok().json["copies"]
     assert (done["restored"], done["replaced"], live.get("order:8")) == (4, 0, "refunded")
     assert (live.llen("queue"), live.info("keyspace")["db5"]["keys"]) == (100_000, 1)
     assert 0 < live.ttl("session") <= 100_000
@@ -181,7 +183,7 @@ def test_damaged_append_only_file_gives_all_that_can_be_read(site, tmp_path, dam
     (increment,) = folder.glob("appendonlydir/*.incr.aof")
     increment.write_bytes(damage(increment.read_bytes()))
     files = contents(folder)
-    assert said in site.run("kept", "restore", copy_id, "--yes").ok().text
+    assert said in site.run("kept", "restore", copy_id, *NAMED, "--yes").ok().text
     assert set(site.admin(site.port).keys("order:*")) == {f"order:{number}" for number in readable}
     assert contents(folder) == files
 
@@ -221,7 +223,7 @@ def test_restore_evicts_no_key(site, tmp_path):
     before = live.config_get("maxmemory") | live.config_get("maxmemory-policy")
     live.config_set("maxmemory", live.info()["used_memory"] + 2_000_000, "maxmemory-policy", "allkeys-lru")
     try:
-        site.run("kept", "restore", copy_id, "--yes").error(
+        site.run("kept", "restore", copy_id, *NAMED, "--yes").error(
             4, "below maxmemory; nothing was changed", "--keys"
         )
         site.run("kept", "restore", copy_id, "--keys", "big:1", "--yes").ok()
@@ -233,7 +235,8 @@ def test_restore_evicts_no_key(site, tmp_path):
 def test_records_without_files_and_wrong_arguments(site, tmp_path):
     copy_id, _ = keep(site, tmp_path, record="reason=rollback\n")
     assert (
-        "This server has no file with these writes" in site.run("kept", "restore", copy_id, "--yes").ok().text
+        "This server has no file with these writes"
+        in site.run("kept", "restore", copy_id, *NAMED, "--yes").ok().text
     )
     assert f"redkeep kept dismiss {copy_id}" in site.run("status").ok().text
     site.run("kept", "dismiss").error(2, "--all")
@@ -252,7 +255,7 @@ def test_cluster_keys_go_to_the_owners_of_their_slots(binary, tmp_path):
         keep(site, tmp_path, lambda client: client.sadd("tags", "a"), name=name, port=site.port + 1)
         site.run("kept", "show", name).error(2, f"local:{site.port + 1}/{name}")
         assert "redkeep kept show --all" in site.run("status").ok().text
-        site.run("kept", "restore", "--all", "--yes").ok()
+        site.run("kept", "restore", "--all", *NAMED, "--yes").ok()
         with site.client() as client:
             assert [client.get(f"order:{n}") for n in range(100)] == [b"paid %d" % n for n in range(100)]
             assert client.smembers("tags") == {b"a"}
@@ -269,9 +272,10 @@ def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistenc
         second.set("only-here", "paid")
         applied = site.run("apply", "--yes").ok()
         assert second.get("only-here") is None
-        (copy,) = site.run("status", "--json").ok().json["kept"]
+        (copy,) = site.run("kept", "--json").ok().json["copies"]
         assert f"redkeep kept show {copy['id']}" in " ".join((applied.stdout + applied.stderr).split())
-        site.run("kept", "restore", copy["id"], "--yes").ok()
+        named = NAMED if persistence == "none" else ()
+        site.run("kept", "restore", copy["id"], *named, "--yes").ok()
         assert first.get("only-here") == "paid"
 
 
@@ -304,7 +308,7 @@ def test_a_copy_from_before_a_missed_restore_gives_no_notice_and_blocks_no_other
             assert [copy["id"] for copy in site.run(command, "--json").json["kept"]] == [lost]
         assert replaced in site.run("kept").ok().stdout
         site.run("kept", "restore", replaced, "--yes").error(4, "before a restore")
-        assert "before a restore" in site.run("kept", "restore", "--all", "--yes").ok().text
+        assert "before a restore" in site.run("kept", "restore", "--all", *NAMED, "--yes").ok().text
         assert site.admin(site.port).keys() == ["lost"]
     finally:
         shutil.rmtree(marks)

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from tests.live.everykind.engines import DEBIAN, VALKEY
+from tests.live.backup.test_backup import run_backup_script
+from tests.live.everykind.engines import DEBIAN, VALKEY, upload_writes
 from tests.live.failover.test_recovery import Power, info
 from tests.live.kept.test_kept import data_folder, deployed, names
 from tests.live.servers import until
@@ -23,10 +24,10 @@ def look(site, port):
     look_here(data.parents[1], data.parent)
 
 
-def replicated(folder, build, mode, persistence):
+def replicated(folder, build, mode, persistence, more=""):
     failover = "" if mode == "standalone" else "fast"
     site = Site(folder, mode, SHAPES[mode], engine=build.binary, failover=failover)
-    return deployed(site, f"replicas: 1\npersistence: {persistence}\naccept_risk: true\n")
+    return deployed(site, f"replicas: 1\npersistence: {persistence}\naccept_risk: true\n{more}")
 
 
 def fill(site):
@@ -70,12 +71,13 @@ def test_a_failover_that_lost_nothing_brings_back_no_deleted_key(build, mode, pe
         assert server.wait(1, 60_000)
         fail_over_and_return(site, old, new, "{b}token", "{b}recent")
         shown = site.run("kept", "show", "--all").ok().text
-        site.run("kept", "restore", "--all", "--yes").ok()
+        restored = site.run("kept", "restore", "--all", "--yes").ok().text
+        assert ("Later writes were in no file" in restored) == (persistence == "rdb")
         assert site.admin(new).keys("{b}*") == ["{b}counter"], shown
         assert "none is a lost write" in shown
         assert "kept restore" not in shown
         assert persistence != "rdb" or "hold no lost write" in site.run("status").text
-        site.run("kept", "restore", "--all", "--all-keys", "--yes").ok()
+        site.run("kept", "restore", "--all", "--all-keys", "--keys", "{b}token", "--yes").ok()
         assert site.admin(new).exists("{b}token")
 
 
@@ -91,7 +93,7 @@ def test_only_lost_writes_come_back_and_that_can_be_undone(build, tmp_path):
     with replicated(tmp_path, build, "standalone", "rdb+aof") as site:
         ports = fill(site)
         old, new = map(site.admin, ports)
-        old.mset({"{b}recent": 1, "{b}again": 1})
+        old.mset({"{b}recent": 1, "{b}again": 1, "{b}session": 1})
         old.delete("{b}again")
         assert old.wait(1, 60_000)
         new.replicaof("NO", "ONE")
@@ -99,6 +101,7 @@ def test_only_lost_writes_come_back_and_that_can_be_undone(build, tmp_path):
         look(site, ports[0])
         new.delete("{b}token", "{b}recent")
         new.incr("{b}counter")
+        new.set("{b}session", "changed since")
         old.replicaof("127.0.0.1", ports[1])
         until(lambda: old.info()["master_link_status"] == "up", seconds=120)
         look(site, ports[0])
@@ -132,3 +135,43 @@ def test_restore_does_not_wait_for_the_timer(tmp_path):
         assert "{b}lost" in site.run("kept", "show", "--all").ok().text
         site.run("kept", "restore", "--all", "--yes").ok()
         assert new.get("{b}lost") == "1"
+
+
+@pytest.mark.parametrize(
+    "store", [pytest.param(False, marks=pytest.mark.safety), True], ids=["no store", "store"]
+)
+def test_a_rewrite_brings_no_deleted_key_back(store, tmp_path):
+    more = f"backup: {{to: {tmp_path / 'store'}, every: 1h}}\n" * store
+    with replicated(tmp_path, VALKEY, "standalone", "rdb+aof", more) as site:
+        if store:
+            upload_writes(site)
+        ports = fill(site)
+        old, new = map(site.admin, ports)
+        old.set("{b}logout", 1)
+        assert old.wait(1, 60_000)
+        if store:
+            upload_writes(site)
+        new.replicaof("NO", "ONE")
+        old.set("{b}lost", 1)
+        look(site, ports[0])
+        new.delete("{b}logout")
+        old.replicaof("127.0.0.1", ports[1])
+        until(lambda: old.info()["master_link_status"] == "up", seconds=120)
+        look(site, ports[0])
+        time.sleep(2)  # the files have whole seconds
+        new.bgrewriteaof()
+        until(lambda: not new.info()["aof_rewrite_in_progress"])
+        if store:
+            upload_writes(site)
+            assert not run_backup_script(
+                site, "due"
+            ).returncode  # it proves that the new base follows the chain
+        result = site.run("kept", "restore", "--all", "--yes")
+        assert (result.status, new.keys("{b}lo*")) == ((0, ["{b}lost"]) if store else (1, [])), (
+            result.transcript
+        )
+        if not store:
+            assert all(text in result.stdout for text in ("{b}logout\n", "{b}lost\n", "--keys '{b}lo*'"))
+            assert "dismiss" not in result.stdout
+            site.run("kept", "restore", "--all", "--keys", "{b}lost", "--yes").ok()
+            assert new.keys("{b}lo*") == ["{b}lost"]

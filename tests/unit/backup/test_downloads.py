@@ -29,7 +29,7 @@ async def test_a_chain_must_be_whole_up_to_the_second(commands, digest, second, 
         path.write_bytes(commands.encode())
         return digest
 
-    monkeypatch.setattr(download, "_download_file", fetch)
+    monkeypatch.setattr(download, "download_file", fetch)
     pieces = ((len(FIRST), NOW + 4), (len(FIRST + SECOND), NOW + 9))
     chain = Chain("a-6379", "id", frozenset(), NOW, pieces, 0, 2 * NOW, {})
     snapshot = Stub(name="a-6379", node="a:6379", chain=chain, time=iso_time(NOW + second), sha256="sum")

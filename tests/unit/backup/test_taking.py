@@ -303,7 +303,7 @@ async def test_only_whole_commands_of_a_chain_are_loaded(stored, loaded, expecte
     calls = Calls(monkeypatch)
     calls.skip(download, "undo_open_imports")
     calls.skip(chains, for_replay=b"new")
-    monkeypatch.setattr(download, "_download_file", fetch)
+    monkeypatch.setattr(download, "download_file", fetch)
     parts = Stub(
         name="a-1", chain=Stub(id="id", pieces=[(len(stored), START)], since=0), time=GOOD.time, sha256="sum"
     )

@@ -35,7 +35,7 @@ async def test_a_copy_that_cannot_be_used_is_left_out(
     calls = Calls(monkeypatch, answers)
     calls.stub(recovery, "_restore", load_copy=LOADED)
     calls.skip(recovery, primaries_of_deployment=nullcontext(), compare=Fake(equal=1))
-    request = recovery.Request(ids=(), all_keys=True)
+    request = recovery.Request((), None, all_keys=True)
     found = await calls.check(
         recovery._each_copy(None, state_of(), copies, request, writes and Mock(), ignore), expected
     )
@@ -186,5 +186,7 @@ async def test_a_copy_from_before_a_restore_is_not_written_back_whole(ids, write
     calls, copies = Calls(monkeypatch), [replace(COPY, before_restore=True), OTHER]
     calls.stub(recovery, load_copy=LOADED, lost_keys=Mock(keys=[]))
     calls.skip(recovery, primaries_of_deployment=nullcontext(), compare=Fake(equal=1))
-    work = recovery._each_copy(None, state_of(), copies, recovery.Request(ids), writes and Mock(), ignore)
+    work = recovery._each_copy(
+        None, state_of(), copies, recovery.Request(ids, None), writes and Mock(), ignore
+    )
     await calls.check(work, expected)

@@ -49,7 +49,16 @@ def opened(value):
         ("--replace", COPY, {"replace": True}, "", [(b"missing", False), (b"changed", True)]),
         ("--replace for all copies", COPY, {"replace": True, "ids": ()}, "", UsageError),
         ("keys that were deleted on purpose", COPY, {"replace": True}, "not lost", []),
-        ("--all-keys", COPY, {"all_keys": True}, "not lost", [(b"missing", False)]),
+        ("--all-keys", COPY, {"all_keys": True}, "not lost", []),
+        (
+            "--all-keys with their names",
+            COPY,
+            {"all_keys": True, "is_selection": True},
+            "not lost",
+            [(b"missing", False)],
+        ),
+        ("a key that may have been deleted", COPY, {"replace": True}, "doubtful", [(b"changed", True)]),
+        ("its name is given", COPY, {"is_selection": True}, "doubtful", [(b"missing", False)]),
         ("not confirmed", COPY, {}, "no", RefusedError),
         ("no room", COPY, {}, "require_room", RefusedError),
         ("a value would lose a part", COPY, {}, "require_storable", RefusedError),
@@ -62,7 +71,13 @@ def opened(value):
         ("before a restore", replace(COPY, before_restore=True), {}, "", RefusedError),
         ("the same with --all", replace(COPY, before_restore=True), {"ids": ()}, "", RefusedError),
         ("the keys of a foreign server", replace(COPY, foreign="192.0.2.1:6379"), {}, "", RefusedError),
-        ("its chosen keys", replace(COPY, before_restore=True), {"match": "m*"}, "", [(b"missing", False)]),
+        (
+            "its chosen keys",
+            replace(COPY, before_restore=True),
+            {"match": "m*", "is_selection": True},
+            "",
+            [(b"missing", False)],
+        ),
     ],
 )
 async def test_a_restore_overwrites_only_what_was_asked_for(copy, options, fault, expected, monkeypatch):
@@ -76,6 +91,7 @@ async def test_a_restore_overwrites_only_what_was_asked_for(copy, options, fault
     deployment = Fake(locked=opened(None), spec=Fake(name="shop", modules=["json"]), journal=Mock())
     found = recovery.Comparison(copy, 2, [MISSING], [CHANGED], modules_left_out=fault == "modules")
     lost = Fake(keys=[] if fault == "not lost" else [MISSING, CHANGED], certain=True, changed_since=False)
+    lost.doubtful = [MISSING] * (fault == "doubtful")
     results = dict.fromkeys(("begin_change", "require_room", "require_undoable", "save_snapshots"))
     results |= {"_compare": found, "lost_keys": lost, "prepare_undo": ("", None), "look_now": (state, [])}
     results["require_storable"] = None
@@ -88,7 +104,7 @@ async def test_a_restore_overwrites_only_what_was_asked_for(copy, options, fault
     monkeypatch.setattr(recovery, "load_copy", opened(Fake(keys=side)))
     monkeypatch.setattr(writeback, "require_room", AsyncMock())
     monkeypatch.setattr(writeback, "copy_keys", copy_keys)
-    request = recovery.Request(**({"ids": [copy.id]} | options))
+    request = recovery.Request(**({"ids": [copy.id], "stored_writes": None} | options))
     with outcome(expected):
         await recovery.restore(
             None, FILE, request, approve=AsyncMock(return_value=fault != "no"), emit=ignore
@@ -227,7 +243,7 @@ def test_a_notice_with_files_has_no_period_without_them(periods, notices):
 
 def texts(copy):
     found = recovery.Comparison(copy, None if copy.unusable else 1, written=writeback.Written())
-    result, request = recovery.Comparisons([found], {}), recovery.Request(())
+    result, request = recovery.Comparisons([found], {}), recovery.Request((), None)
     printed = (
         keptreport.losses_text([copy]),
         keptreport.listing_text(records.Listing((copy,), {})),

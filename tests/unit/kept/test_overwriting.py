@@ -2,6 +2,8 @@
 
 from collections import Counter
 from contextlib import nullcontext
+from copy import deepcopy
+from pathlib import Path
 from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock, Mock
 
@@ -9,7 +11,8 @@ import pytest
 from tests.unit.gate.gateworld import table
 
 from redkeep.errors import ReplyError
-from redkeep.kept import lostkeys, undo
+from redkeep.kept import lostkeys, undo, writelog
+from redkeep.kept.writelog import WriteLog
 from redkeep.keys import copying
 from redkeep.keys.values import KeyInfo
 from redkeep.model.events import ignore
@@ -198,16 +201,15 @@ async def test_undo_changes_only_what_the_restore_has_left(
     assert live.keys.get(b"k") == after
 
 
-def log(since, time=None, last="", earlier=""):
+def log(since, time=None, last="", earlier="", history=""):
     """Commands since that time. Each letter is the hash of one; ``last`` changed the key at ``time``."""
     changed = {(0, b"k"): (time, last)} if last else {}
-    return Stub(
-        since=since, named={b"k": time} if last else {}, changed=changed, hashes=Counter(earlier + last)
-    )
+    history = {b"k": [(time, each) for each in history]}
+    return WriteLog(since, {b"k": time} if last else {}, changed, Counter(earlier + last), history)
 
 
 #: The history forks at second 100, and the copy ends at second 110.
-WRITTEN, QUIET = log(0, 105, "w"), log(0)
+WRITTEN, SENT, QUIET = log(0, 105, "w"), log(0, 105, "w", history="w"), log(0)
 
 
 @table(("after_fork", "what", "own", "live", "is_lost", "certain"), [
@@ -215,14 +217,23 @@ WRITTEN, QUIET = log(0, 105, "w"), log(0)
     ("it is unknown where it ends", "unknown", "missing", WRITTEN, QUIET, True, True),
     ("written before the fork", "yes", "missing", log(0, 99, "w"), QUIET, False, True),
     ("written in its second", "yes", "missing", log(0, 100, "w"), QUIET, True, True),
-    ("a snapshot has no times", "yes", "missing", log(None), QUIET, True, False),
+    ("a snapshot lacks later deletions", "yes", "missing", log(None), QUIET, True, False),
     ("the primary's log begins too late", "yes", "missing", WRITTEN, log(101), True, False),
     ("it begins with the fork", "yes", "missing", WRITTEN, log(100), True, True),
     ("deleted in the second of the write", "yes", "missing", log(0, 105, "w", "d"), log(0, 105, "d", "w"), False, True),
     ("that deletion was earlier", "yes", "missing", log(0, 105, "w", "d"), log(0, 104, "d", "w"), True, True),
     ("both end with the same write", "yes", "missing", WRITTEN, log(0, 105, "w"), True, True),
     ("deleted after the copy's write", "yes", "missing", WRITTEN, log(0, 105, "d"), False, True),
-    ("deleted before it", "yes", "missing", WRITTEN, log(0, 104, "d"), True, True),
+    ("deleted before it", "yes", "missing", WRITTEN, log(0, 104, "d"), True, False),
+    ("deleted before the fork", "yes", "missing", WRITTEN, log(0, 97, "d"), True, True),
+    ("the primary has got its write", "yes", "value", SENT, log(0, 105, "w", history="w"), False, True),
+    ("it has got one of two equal ones", "yes", "value", log(0, 105, "w", history="ww"),
+     log(0, 105, "w", history="w"), True, True),
+    ("it has got only the last one", "yes", "value", log(0, 105, "w", history="vw"),
+     log(0, 105, "w", history="w"), True, True),
+    ("it has an equal, later one", "yes", "value", SENT, log(0, 108, "w", history="w"), True, True),
+    ("the copy's log begins after the fork", "yes", "value", log(101, 105, "w", history="w"),
+     log(0, 105, "w", history="w"), True, True),
     ("deleted after a snapshot", "yes", "missing", log(None), log(0, 113, "d"), False, True),
     ("deleted within the clocks' skew", "yes", "missing", log(None), log(0, 112, "d"), True, False),
     ("changed, not deleted", "yes", "value", WRITTEN, log(0, 200, "d"), True, True),
@@ -235,15 +246,69 @@ WRITTEN, QUIET = log(0, 105, "w"), log(0)
 async def test_a_key_is_left_out_only_with_evidence(
     after_fork, what, own, live, is_lost, certain, monkeypatch
 ):
-    monkeypatch.setattr(lostkeys, "read_log", lambda *_: own)
-    monkeypatch.setattr(lostkeys, "_live_log", AsyncMock(return_value=live))
-    primary = Target({})
-    primary.name, primary.info = "a", {"aof_enabled": "1" if live else "0"}
-    copy, loaded = (
-        Stub(after_fork=after_fork, fork_time=100, since=0),
-        Stub(newest=Stub(modified=110), work=None),
-    )
-    result = await lostkeys.lost_keys(
-        None, Mock(), copy, loaded, primary, [Stub(database=0, key=b"k", what=what)], ignore
-    )
+    result = await judged(monkeypatch, own, live, what, after_fork=after_fork)
     assert (bool(result.keys), result.certain) == (is_lost, certain)
+    assert bool(result.doubtful) == (is_lost and what == "missing" and not certain)
+
+
+async def judged(monkeypatch, own, live, what="missing", stored=(), cluster=False, **fields):
+    """``stored`` has the first and the last second of each chain, and its log."""
+    logs = {str(number): each for number, (_, _, each) in enumerate(stored)}
+    files = [(first, last, Path(str(number))) for number, (first, last, _) in enumerate(stored)]
+    monkeypatch.setattr(
+        lostkeys, "read_log", lambda data, *_: logs[data.files[1].name] if data.files else own
+    )
+    monkeypatch.setattr(lostkeys, "_live_log", AsyncMock(return_value=deepcopy(live)))
+    primary, state = Target({}), Mock()
+    primary.name, primary.cluster = "a", bool(cluster)
+    primary.info = {"aof_enabled": "1" if live else "0", "master_replid": "this"}
+    state.observed.views = {"old": Stub(info={"master_replid": cluster})}
+    usual = {
+        "after_fork": "yes",
+        "fork_time": 100,
+        "since": 0,
+        "until": 150,
+        "node": "old",
+        "incomplete": False,
+    }
+    copy = Stub(**usual | {"files": ["dump.rdb"]} | fields)
+    loaded = Stub(newest=Stub(modified=110, aof=own.since is not None, files=()), work=None, problems=())
+    found = [Stub(database=0, key=b"k", what=what)]
+    return await lostkeys.lost_keys(
+        None, state, copy, loaded, primary, found, AsyncMock(return_value=files), ignore
+    )
+
+
+REWRITTEN, SNAPSHOT = log(300), log(None)
+
+
+@table(("own", "live", "more", "outcome"), [
+    ("the file was rewritten", WRITTEN, REWRITTEN, {}, "doubtful"),
+    ("the store has the time before", WRITTEN, REWRITTEN, {"stored": [(200, 299, QUIET), (0, 199, QUIET)]}, "lost"),
+    ("it lacks a second", WRITTEN, REWRITTEN, {"stored": [(200, 299, QUIET), (0, 198, QUIET)]}, "doubtful"),
+    ("it begins after the fork", WRITTEN, REWRITTEN, {"stored": [(101, 299, QUIET)]}, "doubtful"),
+    ("a chain is damaged", WRITTEN, REWRITTEN, {"stored": [(0, 299, log(None))]}, "doubtful"),
+    ("it has the deletion", WRITTEN, REWRITTEN, {"stored": [(0, 299, log(0, 200, "d"))]}, "deleted"),
+    ("the primary has a later one", WRITTEN, log(300, 400, "d"), {"stored": [(0, 299, log(0, 90, "e"))]}, "deleted"),
+    ("the copy lacks its last files", WRITTEN, QUIET, {"incomplete": True}, "doubtful"),
+    ("a snapshot of the last moment", SNAPSHOT, QUIET, {"until": 112}, "lost"),
+    ("a snapshot that is newer than the other file", SNAPSHOT, QUIET, {"files": ["dump.rdb", "aof"]}, "lost"),
+    ("it might be from before the log", SNAPSHOT, log(111),
+     {"until": 112, "after_fork": "unknown", "fork_time": None, "since": 112}, "doubtful"),
+    ("its own shard", WRITTEN, QUIET, {"cluster": "this"}, "lost"),
+    ("its hash slot has moved", WRITTEN, QUIET, {"cluster": "other"}, "doubtful"),
+])  # fmt: skip
+async def test_a_key_is_lost_only_if_all_commands_since_the_fork_are_known(
+    own, live, more, outcome, monkeypatch
+):
+    result = await judged(monkeypatch, own, live, **more)
+    assert ("doubtful" if result.doubtful else "lost" if result.keys else "deleted") == outcome
+
+
+@table(("command", "keys"), [
+    ("a deletion", "del a b", "a b"), ("several values", "mset a 1 b 2", "a b"), ("a source stays", "copy a b", ""),
+    ("bits", "bitop and a b", "a"), ("a sorted list", "sort b limit 0 1 STORE a", "a"), ("a list", "lpop a", "a"),
+])  # fmt: skip
+def test_which_keys_a_command_can_delete(command, keys):
+    name, *words = command.encode().split()
+    assert writelog._changed_keys(name, words) == keys.encode().split()

@@ -93,11 +93,11 @@ def show_(
     the keys of one shard. Nothing on the hosts is changed.
     """
     chosen, spec = _chosen("show", ids, all_), load_spec(file)
+    from redkeep.backup.storedwrites import stored_writes
     from redkeep.kept import recovery
 
-    request = recovery.Request(
-        chosen, chosen_keys(keys or ["*"], "redkeep kept show"), server, all_keys=all_keys
-    )
+    match = chosen_keys(keys or ["*"], "redkeep kept show")
+    request = recovery.Request(chosen, stored_writes, match, server, all_keys=all_keys)
     result = run(lambda approve, emit: recovery.show(spec, file, request, approve=approve, emit=emit))
     show(result, json, lambda _: keptreport.differences_text(result, request, limit))
     return 0 if result.complete else INCOMPLETE
@@ -121,15 +121,17 @@ def restore(
 
     Example: redkeep kept restore sz-1:6379/20260301-021545 --keys 'order:*'
 
-    Keys that are known to be deleted on purpose are left out.
+    A key that may have been deleted on purpose comes back only if --keys names it.
     Applications can keep running. The command refuses if a server
     has too little memory left, so that no other key is evicted.
     """
     chosen, spec = _chosen("restore", ids, all_), load_spec(file)
+    from redkeep.backup.storedwrites import stored_writes
     from redkeep.kept import recovery
 
     request = recovery.Request(
         chosen,
+        stored_writes,
         chosen_keys(keys or ["*"], "redkeep kept restore"),
         server,
         replace,
