@@ -82,7 +82,12 @@ async def lost_keys(
         not (loaded.newest.aof or loaded.problems)
         and (len(copy.files) > 1 or end >= (copy.until or math.inf) - _SKEW_SECONDS)
     )
-    needed = fork if own.since is not None or copy.after_fork == "yes" else min(fork, end)
+    begin = fork if own.since is not None or copy.after_fork == "yes" else min(fork, end)
+
+    def needed(key: _Key) -> int:
+        """From this time on, the deployment's commands must be known. Some records have no time for the fork."""
+        return begin or own.named.get(key[1], _SKEW_SECONDS) - _SKEW_SECONDS
+
     superseded, replicated, unproved = set[_Key](), set[_Key](), set[_Key]()
     missing = {(d.database, d.key) for d in found if d.what == "missing"}
     for node, indexes in live.by_node([d.key for d in found]) if found else ():
@@ -91,23 +96,22 @@ async def lost_keys(
             log = await _live_log(deployment, state.desired.node(node.name), keys, period, loaded.work, emit)
         if own.since is not None and own.since <= fork:
             replicated |= {key for key in keys if _has_got_all(own, log, key[1], fork)}
-        if log.since is not None and log.since > needed and (keys & missing) - replicated:
-            slots, gap = {key_slot(name) for _, name in keys}, range(needed, log.since)
+        first = min(map(needed, (keys & missing) - replicated), default=None)
+        if log.since is not None and first is not None and log.since > first:
+            slots, gap = {key_slot(name) for _, name in keys}, range(first, log.since)
             with tempfile.TemporaryDirectory(dir=loaded.work) as folder:
                 files = await stored_writes(deployment, state, copy, slots, gap, Path(folder), emit)
                 await asyncio.to_thread(_add_stored, log, files, keys)
-        is_covered = log.since is not None and log.since <= needed
-        if not (
-            is_covered and ends_whole and not copy.incomplete and _is_same_shard(state, copy, node, live)
-        ):
+        if not (ends_whole and not copy.incomplete and _is_same_shard(state, copy, node, live)):
             unproved |= keys
+        unproved |= {key for key in keys if log.since is None or log.since > needed(key)}
         unproved |= {key for key in keys if len(key[1]) > _MAX_NAME_BYTES}
         for key, (time, digest) in log.changed.items():
             # A command that the copy has too can be from before the fork.
             only_live = own.since is not None and digest not in own.hashes
             if time > end + _SKEW_SECONDS or (only_live and time >= written(key[1])):
                 superseded.add(key)
-            elif key in missing and time >= needed - _SKEW_SECONDS:
+            elif key in missing and time >= begin - _SKEW_SECONDS:
                 if log.hashes[digest] > own.hashes[digest]:
                     unproved.add(key)  # deleted since the fork, although the copy wrote it later
                 # The deletion is the later command if the deployment also has the copy's last write of the key.

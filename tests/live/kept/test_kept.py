@@ -268,6 +268,7 @@ def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistenc
         first, second = site.admin(site.port), site.admin(site.port + 2)
         orders(first)
         assert first.wait(2, 30_000) == 2
+        time.sleep(2)  # the clocks' tolerance: the primary's file must begin that long before the write
         second.replicaof("NO", "ONE")
         second.set("only-here", "paid")
         applied = site.run("apply", "--yes").ok()

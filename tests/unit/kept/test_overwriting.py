@@ -295,6 +295,9 @@ REWRITTEN, SNAPSHOT = log(300), log(None)
     ("a snapshot that is newer than the other file", SNAPSHOT, QUIET, {"files": ["dump.rdb", "aof"]}, "lost"),
     ("it might be from before the log", SNAPSHOT, log(111),
      {"until": 112, "after_fork": "unknown", "fork_time": None, "since": 112}, "doubtful"),
+    ("no time of the fork, but all since its write", WRITTEN, log(103), {"fork_time": None}, "lost"),
+    ("and not all since then", WRITTEN, log(104), {"fork_time": None}, "doubtful"),
+    ("and no time of its write", log(50), log(10), {"fork_time": None}, "doubtful"),
     ("its own shard", WRITTEN, QUIET, {"cluster": "this"}, "lost"),
     ("its hash slot has moved", WRITTEN, QUIET, {"cluster": "other"}, "doubtful"),
 ])  # fmt: skip
