@@ -68,9 +68,8 @@ def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Eng
 
 #: Log lines of the primary or replica that show how a full sync ended (replication.c, networking.c).
 _BUFFER_OVERRUN = re.compile(r"flags=S.* omem=(\d+).*overcoming of output buffer limits")
-_TIMED_OUT = re.compile(
-    r"Timeout receiving bulk data|Disconnecting timedout replica \(full sync\)|(?:MASTER|PRIMARY) timeout"
-)
+#: "MASTER timeout" is not among them: it ends a link that was in sync, as every network cut does.
+_TIMED_OUT = re.compile(r"Timeout receiving bulk data|Disconnecting timedout replica \(full sync\)")
 _DISK_ERROR = re.compile(
     r"(?:Write error|Failed (?:opening|creating|trying to (?:rename|sync))|Opening the temp file)"
     r".*(?:MASTER|PRIMARY|DB).*: .*"
