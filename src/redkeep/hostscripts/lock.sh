@@ -3,6 +3,7 @@
 # The lock file names the current or last HOLDER, and its modification time is the time of release. With the name and
 # the time, `redkeep watch` distinguishes planned interruptions from faults.
 # With STOPS_BACKUPS, a running backup gives way: it loses the lock, and its work on this host ends (backup/running.sh).
+# With the value "manual", no work ends unless a backup holds the lock.
 
 # processes_with DESCRIPTOR FILE: prints the processes that have the file open as this descriptor.
 processes_with() {
@@ -19,6 +20,7 @@ if [ -n "$STOPS_BACKUPS" ]; then
     for pid in $(processes_with 9 "$LOCK"); do
         if [[ $(<"$LOCK") == *'(backup)' ]] && kill -USR1 "$pid"; then patience=(-w 10); fi
     done
+    if [[ $STOPS_BACKUPS == manual && ${patience[0]} == -n ]]; then STOPS_BACKUPS=; fi
 fi
 exec 9>>"$LOCK" || exit 3
 trap 'echo gave way; exit' USR1

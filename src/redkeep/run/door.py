@@ -91,6 +91,8 @@ GUARDS = {
     # destroy has its own test of the owner, because it also works on hosts with half-made or damaged records.
     "destroy": Guards("any", identity="unchecked"),
 }
+#: A manual backup gives way to these, and to a repair while a server is down.
+_RESTORES, _REPAIRS = ("restore", "restore --out"), ("apply", "apply (repair)", "promote", "salvage")
 #: Why a command needs all hosts.
 _WHY_ALL = {
     "restart": NO_RESTART,
@@ -126,7 +128,8 @@ async def begin_change(
     """
     guards, unfinished, spec = GUARDS[command], deployment.unfinished, deployment.spec
     state = state or await current_state(deployment)
-    require_unlocked(state.observed, for_restore=command in ("restore", "restore --out"))
+    is_down = any(node.name not in state.observed.views for node in state.desired.servers)
+    require_unlocked(state.observed, is_urgent=command in _RESTORES or (is_down and command in _REPAIRS))
     file_was_applied = not deployment.edit.waits
     observed_migration = await migration_facts(deployment, state) if guards.waits_for else None
 

@@ -2,7 +2,7 @@
 
 The lock is released when its shell session ends, so a killed command never leaves a lock behind. The command that
 holds the lock sends heartbeats. If the network fails, the hosts release the lock after 30 seconds.
-Only a restore takes the lock from its holder, and only from a backup.
+Only a restore and the repair of an outage take the lock from its holder, and only from a backup.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ from redkeep.tasks import in_background, raise_first_error
 _HEARTBEAT_SECONDS = 10.0
 #: Only a host whose disk hangs needs this long. SSH notices a dead host much earlier.
 _ANSWER_SECONDS = 120.0
+#: For ``lock.sh``, by the purpose of the lock. The door lets a repair pass a running backup only while a server is down.
+_STOPS_BACKUPS = {"restore": "all", **dict.fromkeys(("apply", "promote", "salvage"), "manual")}
 #: The holder, and the session on each host, of the lock that this task holds.
 _HELD: ContextVar[tuple[str, dict[str, RunningCommand]]] = ContextVar("held")
 
@@ -101,13 +103,13 @@ def lock_holder(observed: Observed) -> tuple[str, str]:
     return next(holders, ("", ""))
 
 
-def require_unlocked(observed: Observed, *, for_restore: bool = False) -> None:
+def require_unlocked(observed: Observed, *, is_urgent: bool = False) -> None:
     """Raises ``LockedError`` if a host is locked, unless the holder is going to give way.
 
     Call this before asking the user anything, because another operator's running change looks like an interrupted one.
     """
     host, holder = lock_holder(observed)
-    if holder and not (for_restore and LockHolder.read(holder).kind == "backup"):
+    if holder and not (is_urgent and LockHolder.read(holder).kind == "backup"):
         raise _locked_error(host, holder)
 
 
@@ -132,9 +134,9 @@ async def require_no_turn_on(hosts: Collection[Host], base: str) -> None:
 
 def gave_way_error(host: str) -> LockedError:
     return LockedError(
-        tr("the backup was stopped, because a restore has begun"),
+        tr("the backup was stopped, because a restore or a repair has begun"),
         where=tr("host {host}", host=host),
-        next=tr("when the restore has ended: {command}", command=Run("backup now").conditional),
+        next=tr("when that has ended: {command}", command=Run("backup now").conditional),
     )
 
 
@@ -174,7 +176,7 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
         FOLDER=base,
         LOCK=f"{base}/{OPERATOR_LOCK}",
         HOLDER=holder,
-        STOPS_BACKUPS=LockHolder.read(holder).kind == "restore",
+        STOPS_BACKUPS=_STOPS_BACKUPS.get(LockHolder.read(holder).kind, ""),
     )
     session = await host.start(f"bash -c {shlex.quote(script)}")
     line = (await session.line(timeout=_ANSWER_SECONDS)).strip()
@@ -191,7 +193,7 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
 
 
 async def _gives_way(session: RunningCommand, worker: asyncio.Task[None] | None) -> bool:
-    """Waits for the end of the session. Cancels ``worker`` if a restore has taken the lock."""
+    """Waits for the end of the session. Cancels ``worker`` if another command has taken the lock."""
     if await session.line(timeout=math.inf) != "gave way":
         return False
     if worker is not None and not worker.cancelling():

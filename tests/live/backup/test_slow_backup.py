@@ -12,6 +12,7 @@ import pytest
 from tests.live.backup.test_backup import deployment_folder
 from tests.live.backup.test_stored_age import wrap_rclone
 from tests.live.everykind.engines import REDIS_6_2, VALKEY, deployment
+from tests.live.failover.test_recovery import Power
 from tests.live.servers import until
 from tests.live.site import Site, TlsSite
 
@@ -121,8 +122,23 @@ def test_a_manual_backup_shows_its_progress_and_gives_way_to_a_restore(site):
             assert backup.wait(120) == 1
         finally:
             backup.terminate()
-    assert "because a restore has begun" in log.read_text()
+    assert "because a restore or a repair has begun" in log.read_text()
     assert len(site.run("backup", "list", "--json").ok().json["backups"]) == 1
+
+
+def test_a_stalled_backup_gives_way_to_the_start_of_a_stopped_server(site):
+    slow_down(site, "rcat")
+    options = {"cwd": site.run.folder, "env": site.run.variables(None), "text": True}
+    with subprocess.Popen(site.run.argv("backup", "now"), **options) as backup:
+        try:
+            until(lambda: "uploading the snapshot" in site.run("status").text, seconds=120, pause=1)
+            site.run("apply", "--yes").error(1, "another operator")
+            Power(site, site.port).off()
+            site.apply()
+            assert backup.wait(120) == 1
+        finally:
+            backup.terminate()
+    assert site.admin(site.port).ping()
 
 
 @pytest.mark.parametrize(("stage", "command", "snapshots"), [("verification", "cat", 1)])

@@ -102,6 +102,9 @@ def test_only_a_backup_gives_way_to_another_command(tmp_path):
         ("which may go on", backup | {"STOPS_BACKUPS": ""}, "held you (backup); you (backup); 4"),
         ("a backup works on this host", {"RUN": "8 9"}, "kill -USR1 8; kill 9; locked; me; 0"),
         ("and may go on", {"RUN": "8 9", "STOPS_BACKUPS": ""}, "locked; me; 0"),
+        ("a repair stops a manual backup", backup | {"STOPS_BACKUPS": "manual", "RUN": "8"},
+         "kill -USR1 7; kill -USR1 8; locked; me; 0"),
+        ("but no scheduled one", {"RUN": "8 9", "STOPS_BACKUPS": "manual"}, "locked; me; 0"),
         ("no folder", {"FOLDER": "lock/folder"}, "you; 3"),
     ], proc="proc/")  # fmt: skip
 

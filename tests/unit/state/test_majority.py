@@ -108,16 +108,16 @@ def test_a_promotion_is_remembered_while_no_sentinel_has_its_epoch(epochs, expec
     assert promotion.promoted_node(local_state, age(5, 100.0), observed) == expected
 
 
-@pytest.mark.parametrize(("holder", "for_restore", "is_refused"), [
+@pytest.mark.parametrize(("holder", "is_urgent", "is_refused"), [
     ("", False, False), ("backup", False, True), ("backup", True, False), ("apply", True, True), ("restore", True, True),
 ])  # fmt: skip
-def test_only_a_backup_gives_way_and_only_to_a_restore(holder, for_restore, is_refused):
+def test_only_a_backup_gives_way_and_only_to_urgent_work(holder, is_urgent, is_refused):
     facts = {"a": Stub(lock_holder=""), "b": Stub(lock_holder=holder and operator_line("u", "c", holder))}
     if is_refused:
         with pytest.raises(LockedError):
-            lock.require_unlocked(Stub(facts=facts), for_restore=for_restore)
+            lock.require_unlocked(Stub(facts=facts), is_urgent=is_urgent)
     else:
-        lock.require_unlocked(Stub(facts=facts), for_restore=for_restore)
+        lock.require_unlocked(Stub(facts=facts), is_urgent=is_urgent)
 
 
 @pytest.mark.parametrize(("words", "mostly_readable"), [
@@ -161,7 +161,7 @@ async def test_a_change_needs_the_lock_of_every_host(answers, purpose, asked, ru
         asked,
         asked,
     )
-    assert hosts[0].start.call_args.args[0].endswith(f"stops={purpose == 'restore'}")
+    assert hosts[0].start.call_args.args[0].endswith("stops=all" if purpose == "restore" else "stops=manual")
 
 
 @pytest.mark.parametrize(("status", "error"), [(0, None), (None, BrokenPipeError())])
