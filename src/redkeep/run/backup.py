@@ -13,6 +13,7 @@ from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.model.backup.flushes import Flush, parse_flushes
 from redkeep.model.hostfiles import RemoteFile
+from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.context import Context
 from redkeep.run.fleet import Fleet
@@ -32,6 +33,17 @@ async def around_move(context: Context) -> AsyncIterator[None]:
     await _try_script(context.fleet, hosts, "before_move")
     yield
     await _try_script(context.fleet, hosts, "after_move")
+
+
+async def store_missed_writes(context: Context, restarted: Iterable[DesiredNode]) -> None:
+    """Lets the primaries of restarted replicas store the seconds of that restart, which only their files have.
+
+    The timer could come too late: a primary that restarts next writes a new file.
+    """
+    views = (context.observed.views.get(node.name) for node in restarted if not node.sentinel)
+    primaries = filter(None, (context.desired.at(view.primary) for view in views if view))
+    if (backup := context.spec.backup) and backup.every:
+        await _try_script(context.fleet, {node.host for node in primaries}, "writes")
 
 
 async def announce_destruction(fleet: Fleet, hosts: Iterable[str]) -> None:

@@ -17,11 +17,23 @@ from redkeep.planning.window.turns import TURN_SECONDS
 from redkeep.window.nodes import Nodes
 from redkeep.window.settings import WindowSettings
 
+#: The time limit for storing the writes, with a new base.
+_WRITES_S = 120.0
+
 
 def new_id() -> str:
     """As ``new_id`` in ``backup/create.py``: IDs that end in 00 are those of the timer."""
     now = int(time.time())
     return time.strftime("%Y%m%d-%H%M%S", time.gmtime(now + (now % 60 == 0)))
+
+
+async def store_writes(settings: WindowSettings, shell: Host) -> None:
+    """Only a primary's files have the seconds in which its replica restarted, and its own restart replaces those files."""
+    if settings.has_backup:
+        with suppress(RedkeepError):  # a slow store must not keep fixes away
+            await shell.run(
+                shlex.join([settings.layout.backup_script, "writes"]), check=False, timeout=_WRITES_S
+            )
 
 
 async def back_up_primaries(settings: WindowSettings, shell: Host, id_: str) -> str:

@@ -77,6 +77,7 @@ class TurnWork:
             if look.due.version:
                 await self._install(look)
                 look = await self._look()
+            await backup.store_writes(self._settings, self._host.shell)
             await self._restart_outdated(look)
             if look.due.reboot:
                 await self._reboot()

@@ -1,11 +1,15 @@
 """A stored second stays as it is when the live history forks."""
 
+import contextlib
 import shlex
 import shutil
+import time
 
 import pytest
+import redis
 
 from tests.live.backup.test_restore_files import deployed
+from tests.live.backup.test_restore_undo import repeating
 from tests.live.everykind.engines import DEBIAN, VALKEY, this_second, upload_writes
 from tests.live.failover.test_recovery import Power
 from tests.live.servers import until
@@ -48,3 +52,22 @@ def test_a_shortened_file_does_not_replace_stored_writes(build, fork, tmp_path):
             assert "next_argv" not in salvaged, "the restore would replace the writes since the salvage"
             site.run(*shlex.split(salvaged["next"])[1:], "--yes").ok()
             assert client.get("balance") == b"100"
+
+
+def test_planned_restarts_leave_no_gap(tmp_path):
+    """The timer does not run between the two restarts, and each server then writes a new file."""
+    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\npersistence: rdb+aof\n") as site:
+        client = site.client()
+
+        def write():
+            with contextlib.suppress(redis.RedisError):
+                client.incr("counter")
+
+        with repeating(write):
+            upload_writes(site)
+            for port in reversed(site.servers):
+                time.sleep(5)  # a chain counts only seconds that are certainly in the file
+                site.run("restart", f"local:{port}", "--yes").ok()
+            time.sleep(5)
+            upload_writes(site)
+        assert len(site.run("backup", "list", "--json").ok().json["at"]) == 1

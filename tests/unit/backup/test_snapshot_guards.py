@@ -118,6 +118,7 @@ def test_a_primary_uploads_too_after_the_restart_of_its_replica(tmp_path):
         ("a restart", {}, True),
         ("only its link broke", {f"{ONE}-INFO": info(uptime_in_seconds=300)}, False),
         ("no new sync", {"backup/chain-6379/continued": "2\n"}, False),
+        ("an earlier process has counted those", {"backup/chain-6379/continued": "2 earlier\n"}, True),
         ("a foreign replica", {"PEERS": TWO}, False),
         ("a full sync", backup, True),
         ("that was a backup's snapshot", backup | {"DO": "discount_snapshot"}, False),

@@ -67,17 +67,20 @@ is_cluster_source() {
 # covers_replica FOLDER INFO NOW: whether this is a primary whose replica has got a new base in the last ten minutes: by
 # a full resynchronization, or by a restart with a partial one.
 covers_replica() {
-    local folder=$1 info=$2 now=$3 count last='' until='' partial last_partial=''
+    local folder=$1 info=$2 now=$3 count last='' until='' partial last_partial='' process=''
     read_number sync_full "$info"
     count=$VALUE
     read_number sync_partial_ok "$info"
     partial=${VALUE:-0}
     [ ! -e "$folder/synchronized" ] || read -r last until <"$folder/synchronized"
-    if [ -e "$folder/continued" ]; then read -r last_partial <"$folder/continued"; fi
+    if [ -e "$folder/continued" ]; then read -r last_partial process <"$folder/continued"; fi
+    read_field run_id "$info"
+    if [ -n "$process" ] && [ "$process" != "$VALUE" ]; then last_partial=0; fi # its own restart has reset the count
+    process=$VALUE
     [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$((now + 600))
     if [ "$partial" -gt "${last_partial:-$partial}" ] && has_restarted_replica "$info"; then until=$((now + 600)); fi
     echo "${count:-0} ${until:-0}" >"$folder/synchronized"
-    echo "$partial" >"$folder/continued"
+    echo "$partial $process" >"$folder/continued"
     field_is role master "$info" && [ "$now" -lt "${until:-0}" ]
 }
 

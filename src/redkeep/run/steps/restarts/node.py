@@ -36,6 +36,7 @@ from redkeep.planning.replication.differingkeys import DIFFERS_MARK, differing_r
 from redkeep.planning.restarts.nextstart import due_rewrite, repair_lacks_room
 from redkeep.planning.restarts.stopping.guard import unwritable_file
 from redkeep.planning.restarts.stopping.health import node_problem
+from redkeep.run.backup import store_missed_writes
 from redkeep.run.context import Context
 from redkeep.run.edits.aofscan import unreplayable
 from redkeep.run.edits.harm import Harm
@@ -97,6 +98,7 @@ async def restart(context: Context, step: Step) -> None:
         raise move_failed(node, not_moved)
     if not is_urgent:
         await wait_for_others(context, node)
+        await store_missed_writes(context, [node])
 
 
 def _full_sync_mark(desired: Desired, observed: Observed, node: DesiredNode) -> str:

@@ -13,6 +13,7 @@ from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
+from redkeep.run.backup import store_missed_writes
 from redkeep.run.context import Context
 from redkeep.run.steps.packages import undo_packages
 from redkeep.run.steps.processes import launch_and_wait, wait_until_linked, wait_until_ready
@@ -79,6 +80,7 @@ async def reboot(context: Context, step: Step) -> None:
             what = linked.explain(tr("{node} runs again, but is not in sync", node=node.name))
             raise EngineError(what, where=node.host, next=Run("status"))
     await wait_for_others(context, nodes[0])
+    await store_missed_writes(context, nodes)
     await _wait_for_tenants(context, step.host)
     context.note(tr("{host} is back, and its nodes are in sync", host=step.host))
 
