@@ -76,10 +76,8 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
     yield from map(wrapped, _remarks(result, options))
     server = ("--server", Path(result.server)) if result.server else ()
     if options.out:
-        yield tr(
-            "To load them: {rescue_redis}",
-            rescue_redis=Run("rescue redis", options.out, "--into", file, *server),
-        )
+        load = Run("rescue redis", options.out, "--into", Path("OTHER.yaml"), *server).conditional
+        yield tr("To load them into another deployment: {rescue_redis}", rescue_redis=load)
 
     def bring_back(copy: str) -> str:
         if not copy.endswith(".rdb"):
