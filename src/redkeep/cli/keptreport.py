@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import bullets, clean, wrapped
@@ -35,12 +34,12 @@ _MAX_WITHHELD = 20
 _NOT_YET = tr("If a former primary has only just returned, look again in a minute.")
 
 
-def losses_text(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> str:
+def losses_text(copies: Sequence[KeptCopy], *, stored_until: int | None = None) -> str:
     """Returns a paragraph to append to other text. Empty if there are no copies."""
     if not copies:
         return ""
     lines = [tr("\n\nPossible loss of writes:")]
-    for notice in loss_notices(copies, stores_writes=stores_writes):
+    for notice in loss_notices(copies, stored_until=stored_until):
         lines += [wrapped(f"W{notice.what[1:]}.", "  - ", "    "), wrapped(notice.files, "    ", "    ")]
         lines += [f"      {clean(place)}" for place in notice.places]
         lines.append(wrapped(notice.advice + " " + notice.command, "    ", "    "))
@@ -226,10 +225,11 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
 
 def _pattern_of(keys: Sequence[bytes]) -> str:
     """Returns the only name, or a pattern for the start that all names have."""
-    start = bytes(
-        a for a, _ in takewhile(lambda pair: pair[0] == pair[1], zip(min(keys), max(keys), strict=False))
-    )
-    printable = bytes(takewhile(lambda byte: 32 <= byte < 127, start)).decode()
+    printable = ""
+    for first, last in zip(min(keys), max(keys), strict=False):
+        if first != last or not 32 <= first < 127:
+            break
+        printable += chr(first)
     return prefix_as_pattern(printable) + ("" if {*keys} == {printable.encode()} else "*")
 
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
-from redkeep.model.copies.kept import possible_losses
+from redkeep.model.copies.kept import noticed_losses
 from redkeep.model.datafiles.damagedcommand import judged_failure
 from redkeep.model.deploymentfile.hosts import network_of
 from redkeep.model.doctor.checkup import Checkup, HostView, Node, Origin, SkippedHost, Vantage, Visit
@@ -153,7 +153,7 @@ async def examine_deployment(
             for node in state.desired.leaving
             for host in (node.network.announce, node.network.for_clients)
         ),
-        possible_losses=possible_losses(state.observed.kept),
+        possible_losses=noticed_losses(state.observed.kept, state.desired.spec),
         blocked_networks=tuple(blocked_networks(state.desired, state.observed)),
         cannot_send=AlertStatus.of_hosts(state.desired, state.observed, checkup.time.timestamp()).failing,
         reboots_together=reboots_together(state.observed.facts),

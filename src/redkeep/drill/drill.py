@@ -28,7 +28,7 @@ from redkeep.hosts.facts.keptcopies import read_kept, record_now
 from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.advice import Run
-from redkeep.model.copies.kept import KeptCopy, possible_losses
+from redkeep.model.copies.kept import KeptCopy, noticed_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import (
     FAULTS,
@@ -155,7 +155,12 @@ async def _new_kept_copies(deployment: Session, before: State) -> tuple[str, ...
         return ()
 
     found = await asyncio.gather(*map(look, deployment.fleet.reachable_hosts.values()))
-    return tuple(copy.id for copies in found for copy in possible_losses(copies) if copy.id not in known)
+    return tuple(
+        copy.id
+        for copies in found
+        for copy in noticed_losses(copies, deployment.spec)
+        if copy.id not in known
+    )
 
 
 async def _wait_for_next_run(deployment: Session, state: State) -> State:

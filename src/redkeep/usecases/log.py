@@ -18,7 +18,7 @@ from redkeep.errors import RedkeepError
 from redkeep.hosts.facts.keptcopies import parse_kept, parse_missed_restores, query_kept
 from redkeep.messages import tr
 from redkeep.model.backup.flushes import Flush, way_back
-from redkeep.model.copies.kept import KeptCopy, possible_losses, with_missed_restores
+from redkeep.model.copies.kept import KeptCopy, noticed_losses, with_missed_restores
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve
@@ -118,7 +118,7 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
     events = [event._replace(text=_with_host_names(event.text, hosts_by_address)) for event in events]
     missing = [f"{name}: {error.what}" for name, error in errors.items()]
     return Timeline(
-        entries, in_period(events, since), missing, possible_losses(with_missed_restores(kept, missed))
+        entries, in_period(events, since), missing, noticed_losses(with_missed_restores(kept, missed), spec)
     )
 
 

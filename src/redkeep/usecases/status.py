@@ -13,7 +13,7 @@ from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.backup.running import RunningBackup
-from redkeep.model.copies.kept import KeptCopy, possible_losses
+from redkeep.model.copies.kept import KeptCopy, noticed_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.events import Approve
@@ -250,7 +250,7 @@ async def status(
             tuple(map(assessment.postponing.text, advice)),
             assessment.backup,
             health,
-            possible_losses(observed.kept),
+            noticed_losses(observed.kept, spec),
             proxy_statuses(deployment, state),
             health.next,
             known_updates(deployment, state, software),

@@ -104,7 +104,7 @@ def test_records_of_one_night_share_a_notice(in_shanghai):
     assert (first.places[-1], first.command) == ("and 2 more", "redkeep kept show --all -f x.yaml")
     assert second.what.startswith("writes before 2026-03-02 10:15:45 UTC+08:00 may be missing")
     assert (second.files, second.command) == (
-        "This server has no file with these writes; the old files of another server or a backup might have them.",
+        "This server has no file with these writes.",
         "redkeep kept dismiss a:1/1 -f x.yaml",
     )
 

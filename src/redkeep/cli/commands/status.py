@@ -103,7 +103,7 @@ def _preview(name: str, nodes: Sequence[NodeStatus], pending: Sequence[str]) -> 
 
 def _text(result: Status, spec: Spec, room: int = _SCREEN_LINES) -> str:
     """While hosts are off, each part takes its longest form that still fits into ``room`` lines."""
-    losses = losses_text(result.kept, stores_writes=bool(result.backup and result.backup.stores_writes))
+    losses = losses_text(result.kept, stored_until=result.backup.writes if result.backup else None)
     if all(n.link == "not started" for n in result.nodes):
         text = tr(
             "{name} is not running. To create or start it: {apply}", name=result.name, apply=Run("apply")

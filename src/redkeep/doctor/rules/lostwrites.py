@@ -13,7 +13,7 @@ from redkeep.model.doctor.checkup import Checkup
 @rule("writes-may-be-missing", "warning")
 def writes_may_be_missing(checkup: Checkup) -> Iterator[FindingDraft]:
     for notice in loss_notices(
-        checkup.possible_losses, stores_writes=bool(checkup.backup and checkup.backup.stores_writes)
+        checkup.possible_losses, stored_until=checkup.backup.writes if checkup.backup else None
     ):
         evidence = f"{notice.what}. {notice.files} {', '.join(notice.places)}".strip()
         subject = listed((copy.id for copy in notice.copies), 1)

@@ -46,8 +46,11 @@ class LossNotice(Value):
     command: Command
 
 
-def loss_notices(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> list[LossNotice]:
-    """Returns one notice for each incident. ``copies`` are oldest first. ``stores_writes``: backups have each write."""
+def loss_notices(copies: Sequence[KeptCopy], *, stored_until: int | None = None) -> list[LossNotice]:
+    """Returns one notice for each incident. ``copies`` are oldest first.
+
+    ``stored_until`` is the last second of the writes that are backed up, if that is known.
+    """
     recorded = [copy for copy in copies if not copy.waiting]
     with_files = [copy for copy in recorded if copy.files and copy.after_fork != "no"]
     # A notice that names files has no period for which there are none.
@@ -57,7 +60,7 @@ def loss_notices(copies: Sequence[KeptCopy], *, stores_writes: bool = False) -> 
         most = max(kinds, key=len)
         most[:2] = [most[0] + most[1]]
     incidents = sorted([*kinds[0], *kinds[1]], key=lambda incident: incident[0].until or 0)
-    notices = [_notice(incident, stores_writes) for incident in incidents]
+    notices = [_notice(incident, stored_until) for incident in incidents]
     if waiting := tuple(copy for copy in copies if copy.waiting):
         places = tuple(f"{copy.host}:{copy.path}" for copy in waiting)
         advice = tr("If that disk is full, make room on it. A minute later, run:")
@@ -80,8 +83,8 @@ def _incidents(copies: Sequence[KeptCopy]) -> list[list[KeptCopy]]:
     return incidents
 
 
-def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
-    first, with_files = copies[0], [copy for copy in copies if copy.files and copy.after_fork != "no"]
+def _notice(copies: Sequence[KeptCopy], stored_until: int | None) -> LossNotice:
+    with_files = [copy for copy in copies if copy.files and copy.after_fork != "no"]
     shown = with_files or [copy for copy in copies if copy.problem]
     places = [f"{copy.host}:{copy.path}" for copy in shown[:_MAX_PLACES]]
     places += [tr("and {count} more", count=len(shown) - _MAX_PLACES)] if len(shown) > _MAX_PLACES else []
@@ -100,13 +103,19 @@ def _notice(copies: Sequence[KeptCopy], stores_writes: bool) -> LossNotice:
         )
     else:
         files = tr("No old files were found in:") if places else no_files(copies)
-        advice, command = tr("To end this notice:"), Run("kept dismiss", first.id).conditional
-        if stores_writes and any(copy.reason in ("rollback", "damaged") for copy in copies):
-            advice = tr("The backups can have them. To see up to which second `restore --at` gets them back:")
-            command = Run("backup list")
-        elif len(copies) > 1:
-            advice, command = tr("To list the periods:"), Run("kept list")
+        if stored_until and any(copy.reason in ("rollback", "damaged") for copy in copies):
+            files = joined(" ", [_in_backups(copies, stored_until), files])
+        advice, command = tr("To end this notice:"), Run("kept dismiss", *(c.id for c in copies)).conditional
+        if len(copies) > _MAX_PLACES:
+            advice, command = tr("To list the periods, and to end this notice:"), Run("kept list")
     return LossNotice(tuple(copies), _what(copies), files, tuple(places), advice, command)
+
+
+def _in_backups(copies: Sequence[KeptCopy], stored_until: int) -> str:
+    """Backups that have gone on since then can have a gap in this period."""
+    if stored_until <= min(copy.since or 0 for copy in copies):
+        return tr("The backups end before these writes.")
+    return tr("{list} shows whether the backups reach into this period.", list=Run("backup list").conditional)
 
 
 def _what(copies: Sequence[KeptCopy]) -> str:
@@ -143,9 +152,7 @@ def no_files(copies: Sequence[KeptCopy]) -> str:
         return tr("The old files were deleted early, because the disk was getting full.")
     if any(copy.dismissed for copy in copies):
         return tr("The record was dismissed, and has no files.")
-    return tr(
-        "This server has no file with these writes; the old files of another server or a backup might have them."
-    )
+    return tr("This server has no file with these writes.")
 
 
 def cause(copy: KeptCopy) -> str:
