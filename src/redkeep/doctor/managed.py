@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
-from redkeep.model.copies.kept import noticed_losses
+from redkeep.model.copies.lossnotices import noticed_losses
 from redkeep.model.datafiles.damagedcommand import judged_failure
 from redkeep.model.deploymentfile.hosts import network_of
 from redkeep.model.doctor.checkup import Checkup, HostView, Node, Origin, SkippedHost, Vantage, Visit

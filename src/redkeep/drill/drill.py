@@ -28,7 +28,8 @@ from redkeep.hosts.facts.keptcopies import read_kept, record_now
 from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.advice import Run
-from redkeep.model.copies.kept import KeptCopy, noticed_losses
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import noticed_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import (
     FAULTS,

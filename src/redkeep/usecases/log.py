@@ -18,7 +18,8 @@ from redkeep.errors import RedkeepError
 from redkeep.hosts.facts.keptcopies import parse_kept, parse_missed_restores, query_kept
 from redkeep.messages import tr
 from redkeep.model.backup.flushes import Flush, way_back
-from redkeep.model.copies.kept import KeptCopy, noticed_losses, with_missed_restores
+from redkeep.model.copies.kept import KeptCopy, with_missed_restores
+from redkeep.model.copies.lossnotices import noticed_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import Checkup, Node
 from redkeep.model.events import Approve

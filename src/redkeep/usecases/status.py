@@ -13,7 +13,8 @@ from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.model.advice import Run
 from redkeep.model.backup.running import RunningBackup
-from redkeep.model.copies.kept import KeptCopy, noticed_losses
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import noticed_losses
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.doctor.checkup import BackupTimes
 from redkeep.model.events import Approve

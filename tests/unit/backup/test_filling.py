@@ -72,7 +72,7 @@ async def test_how_a_snapshot_becomes_a_file(given, expected, monkeypatch):
 ])  # fmt: skip
 async def test_what_a_copy_overwrites(options, overwrites, copies_functions, monkeypatch):
     monkeypatch.setattr(keys, "copy_functions", AsyncMock(return_value={}))
-    monkeypatch.setattr(keys, "copy", AsyncMock(return_value=Stub(replaced=0, same=0)))
+    monkeypatch.setattr(keys, "copy", AsyncMock(return_value=Stub(replaced=0, kept=0, same=0)))
     monkeypatch.setattr(
         keys, "compare", AsyncMock(return_value=Stub(equal=2, different=1, differences=["a"]))
     )

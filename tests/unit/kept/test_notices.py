@@ -5,8 +5,8 @@ from types import SimpleNamespace as Stub
 
 from tests.unit.gate.gateworld import table
 
-from redkeep.model.copies.kept import KeptCopy, noticed_losses
-from redkeep.model.copies.lossnotices import loss_notices
+from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.lossnotices import loss_notices, noticed_losses
 
 COPY = KeptCopy("a", 1, "/kept/1", "rollback", since=100, until=130)
 

@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.model.copies.descent import Position, holds_writes_after
 from redkeep.model.health import Answer
 from redkeep.model.values import Value
-
-if TYPE_CHECKING:
-    from redkeep.model.deploymentfile.spec import Spec
 
 
 class KeptCopy(Value):
@@ -130,12 +127,6 @@ def with_missed_restores(copies: Iterable[KeptCopy], missed: Sequence[tuple[str,
 
 def undismissed(copies: Iterable[KeptCopy]) -> tuple[KeptCopy, ...]:
     return oldest_first(copy for copy in copies if not copy.dismissed)
-
-
-def noticed_losses(copies: Iterable[KeptCopy], spec: Spec) -> tuple[KeptCopy, ...]:
-    """The ``possible_losses`` that get a notice. A cache may lose keys at any time."""
-    is_cache = spec.persistence == "none" or spec.eviction.startswith("allkeys-")
-    return () if is_cache else possible_losses(copies)
 
 
 def possible_losses(copies: Iterable[KeptCopy]) -> tuple[KeptCopy, ...]:

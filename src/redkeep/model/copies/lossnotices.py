@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.messages.text import Command
 from redkeep.model.advice import Run
-from redkeep.model.copies.kept import KeptCopy
+from redkeep.model.copies.kept import KeptCopy, possible_losses
 from redkeep.model.values import Value
+
+if TYPE_CHECKING:
+    from redkeep.model.deploymentfile.spec import Spec
 
 #: Records that follow each other within this time belong to one incident, and share a notice.
 _INCIDENT_SECONDS = 6 * 3600
@@ -44,6 +48,12 @@ class LossNotice(Value):
     #: what ``command`` does; ends with a colon
     advice: str
     command: Command
+
+
+def noticed_losses(copies: Iterable[KeptCopy], spec: Spec) -> tuple[KeptCopy, ...]:
+    """The ``possible_losses`` that get a notice. A cache may lose keys at any time."""
+    is_cache = spec.persistence == "none" or spec.eviction.startswith("allkeys-")
+    return () if is_cache else possible_losses(copies)
 
 
 def loss_notices(copies: Sequence[KeptCopy], *, stored_until: int | None = None) -> list[LossNotice]:
