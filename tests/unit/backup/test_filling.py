@@ -78,7 +78,12 @@ async def test_what_a_copy_overwrites(options, overwrites, copies_functions, mon
     )
     wanted = RestoreOptions.from_json({"id": "", "second": None, "match": "", "prefix": ""} | options)
     copied = await keys.Part([], Mock(), Mock(), wanted, ignore)._copy_and_compare(Mock())
-    assert keys.copy.call_args.kwargs == {"match": wanted.pattern, "replace": overwrites, "emit": ignore}
+    assert keys.copy.call_args.kwargs == {
+        "match": wanted.pattern,
+        "replace": overwrites,
+        "saved": None,
+        "emit": ignore,
+    }
     assert (keys.copy_functions.called, copied.keys, copied.different) == (copies_functions, 3, 1)
 
 

@@ -218,6 +218,14 @@ async def test_closing_keeps_the_rules_of_applications(rules, replica, replicas,
     )
 
 
+async def test_a_replica_keeps_its_rights_while_it_loads_keys_that_might_stay(monkeypatch):
+    calls = Calls(monkeypatch)
+    replica = Server(calls, "r", f"on {RULES}", "slave")
+    replica.info["loading"] = "1"
+    target = Stub(nodes=[], connect_replicas=lambda _: {"r": AsyncMock(return_value=replica)()})
+    await calls.check(closing.close_deployment(target, may_read=True), "")
+
+
 @table(("rules", "refusal", "expected"), [
     ("open", f"on {RULES}", None, f"call ACL SETUSER default resetkeys {STORED} -@write %R~app:*"),
     ("before 7.0", "on ~* +@all", ReplyError("ERR Syntax"), "call * %R~[*]; call * -@write ~[*][*]"),
