@@ -10,7 +10,9 @@ import time
 import pytest
 import redis
 
+from tests.live.backup import test_restore_files
 from tests.live.backup.test_restore_guards import back_up, deployed, fill, server, site, undo  # noqa: F401
+from tests.live.everykind.engines import VALKEY
 from tests.live.servers import until
 from tests.live.site import StoredRequests
 
@@ -103,3 +105,19 @@ def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, se
     until(lambda: not server.info()["rdb_bgsave_in_progress"])
     time.sleep(1)
     assert site.run("plan", "--json").ok().json["steps"] == []
+
+
+def test_some_keys_of_a_cluster_are_overwritten_and_come_back(tmp_path):
+    with test_restore_files.deployed(tmp_path, VALKEY, "cluster", 3, "replicas: 0\n") as cluster:
+        client, sizes = cluster.client(), {f"cart:{n}": 300_000 if n < 3 else 1 for n in range(30)}
+
+        def has_all(letter):
+            return all(client.get(key) == letter * size for key, size in sizes.items())
+
+        client.mset_nonatomic({key: b"a" * size for key, size in sizes.items()})
+        backup = back_up(cluster)
+        client.mset_nonatomic({key: b"b" * size for key, size in sizes.items()})
+        restored = cluster.run("restore", backup, "--keys", "cart:*", "--yes").ok()
+        assert has_all(b"a")
+        undo(cluster, restored)
+        assert has_all(b"b")
