@@ -25,6 +25,7 @@ from redkeep.model.finding import Severity
 from redkeep.model.grouping import by_key
 from redkeep.observe.usage.clients import is_application
 from redkeep.observe.usage.servertime import categories
+from redkeep.planning.hostfiles.acl import is_closed
 
 #: Commands that applications do not need, and that can take over or stop a server.
 _DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
@@ -124,7 +125,8 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
         yield from _refused_names(checkup)
     groups = by_key(
         ((denial.user, bool(alternative_to(denial.what))), (node, denial))
-        for node, _ in checkup.servers
+        for node, view in checkup.servers
+        if not any(map(is_closed, view.acl))  # a restore or a migration refuses these commands on purpose
         for denial in node.details.acl_log
         if denial.reason == "command" and denial.seconds_ago < _MAX_LOG_AGE_S and denial.user not in accounts
         if not NodeTraffic(checkup, node).explains(denial)
