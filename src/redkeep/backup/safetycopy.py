@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from redkeep.model.keys.typedpatterns import Patterns
 import contextlib
 import shutil
 from collections.abc import AsyncIterator
@@ -77,7 +78,7 @@ async def save_to_file(
 
 
 async def _save_matching(
-    target: Primaries, into: Primaries, pattern: str, values: SavedValues, emit: Emit
+    target: Primaries, into: Primaries, pattern: Patterns, values: SavedValues, emit: Emit
 ) -> int:
     databases = await map_databases(target, into, None)
     await require_storable(target, into, match=pattern, databases=databases)

@@ -196,7 +196,7 @@ def _with_next_steps(parts: list[str], result: Comparisons, request: Request, *,
     if doubtful:
         text = tr("A key that may have been deleted on purpose comes back only if --keys names it")
         pattern = _pattern_of(doubtful) if request.match == "*" else request.match
-        command = Run("kept restore", *ids, "--keys", pattern, *others).conditional
+        command = Run("kept restore", *ids, *keys_options(pattern), *others).conditional
         steps.append(_advice(wrapped(text), command))
     if (
         not (request.replace or is_waiting)
