@@ -1,4 +1,4 @@
-"""Brings the stored data of one shard to a new server, for ``usecases/apply/survivingdata.py``."""
+"""Brings the stored data of one shard to a server, for ``usecases/apply/survivingdata.py`` and ``promote``."""
 
 from __future__ import annotations
 
@@ -103,6 +103,23 @@ async def fetch(deployment: Session, state: State, context: Context, refill: Ref
     if catalog.awaits_restore:  # no surviving host had the record of the backups' owner
         await record_owner(deployment, state, replace(me, source=source.installation), "restored")
     context.note(tr("{node} has the stored data up to {time}", node=node.name, time=iso_time(source.second)))
+    return source.second
+
+
+async def stage(deployment: Session, state: State, copy: Refill) -> int:
+    """Like ``fetch``, for a server that has run. Most other hosts can be off, so nothing is installed or recorded."""
+    script = script_on(deployment, copy.node.host)
+    try:
+        me = await read_owner(deployment) or Owner("0" * 16, int(time.time()))
+        source = _newest(deployment, state, await read_catalog(script, me, needs_chains=True), copy)
+        if source is None:
+            return 0
+        await script.run("refill", copy.node.paths.data, *source.words)
+    except RedkeepError as error:
+        error.next += ". " + tr(
+            "To go on without the stored writes, remove the key `backup` for this command"
+        )
+        raise
     return source.second
 
 

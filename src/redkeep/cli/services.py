@@ -18,7 +18,10 @@ def services_of(spec: Spec, approve: Approve, emit: Emit) -> tuple[list[Service]
     from redkeep.usecases.apply.httpproxy import HTTP_PROXY
     from redkeep.usecases.apply.survivingdata import Store
 
-    services, store = [HTTP_PROXY, setup.BACKUPS], Store(refill.look, refill.fetch, setup.renew_for_modules)
+    services, store = (
+        [HTTP_PROXY, setup.BACKUPS],
+        Store(refill.look, refill.fetch, refill.stage, setup.renew_for_modules),
+    )
     if spec.backup and (address := SftpAddress.parse(spec.backup.to)):
         from redkeep.backup.sftp.service import SftpBackups
 

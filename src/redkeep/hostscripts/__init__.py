@@ -3,7 +3,7 @@
 - ``gate/``, the start gate, runs before each start of a server, and delays it while that start could lose data.
 - ``switchover/`` does a switchover before a primary stops.
 - ``resume/`` lets a server with an append-only file restart without a full sync.
-- ``bar/`` keeps a restarted replica out of the Sentinels' elections until it has synced.
+- ``bar/`` applies the rule for who may confirm writes, and who may be elected. ``events.sh`` and ``notify.sh`` start it.
 - ``crashed.sh`` requests a failover after a crash.
 - ``outdated.sh`` keeps servers that have missed a restore from being promoted.
 - ``supervise.sh`` replaces systemd where there is none.

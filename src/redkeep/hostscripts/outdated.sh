@@ -61,7 +61,11 @@ guard() {
             is_behind "$(<"servers/$1")" || break
         elif [ "$run_id" != "$barred" ]; then
             # The server's gate would end its own bar at the first sync (bar/common.sh).
-            if [ "$SETTING" = replica-priority ]; then query "$1" CONFIG SET cluster-replica-no-failover no >/dev/null; fi
+            if [ "$SETTING" = replica-priority ]; then
+                query "$1" CONFIG SET cluster-replica-no-failover no >/dev/null
+            elif [ "$SETTING" = cluster-replica-no-failover ]; then
+                query "$1" CONFIG SET replica-priority 100 >/dev/null
+            fi
             succeeded "$(query "$1" CONFIG SET "$SETTING" "$BARRED")" && barred=$run_id &&
                 echo "${1/,/:} has missed a restore: $SETTING is $BARRED until it has the restored keys"
         elif is_current "$info"; then

@@ -56,6 +56,7 @@ exec 8> >(
     do
         if [ -x "${GATE%/*}/alerts" ]; then "${GATE%/*}/alerts" </dev/null & fi
         "$KEEP" "$NODE" </dev/null
+        if [ -e gate.copy ] && flock -n start.conf true; then "$GATE" --judge "$NODE" </dev/null & fi # a forgotten bar
     done
 )
 

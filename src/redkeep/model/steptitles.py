@@ -13,7 +13,9 @@ _ACTIONS_BY_TITLE = {
     tr_in("step", "write files"): "write-files tidy save-role",
     tr_in("step", "repair"): "restore-start restore-aof mend-config restore-sentinel settle-slots",
     tr_in("step", "start"): "start start-survivor start-anyway",
-    tr_in("step", "restart"): "restart start-anew restart-proxy reseed-sentinel enable-cluster",
+    tr_in(
+        "step", "restart"
+    ): "restart start-anew restart-proxy reseed-sentinel set-sentinel-script enable-cluster",
     tr_in("step", "reboot"): "reboot",
     tr_in("step", "change setting"): "set set-persistence set-sentinel",
     tr_in("step", "save data"): "rewrite-aof",

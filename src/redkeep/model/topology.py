@@ -17,10 +17,12 @@ from redkeep.model.containers.bridges import Containers
 from redkeep.model.copies.comparison import Copy, read_copy
 from redkeep.model.copies.dataage import Heard
 from redkeep.model.copies.kept import KeptCopy, oldest_first, with_missed_restores, with_valid_forks
+from redkeep.model.copies.stale import Stale
 from redkeep.model.datafiles.datadisk import DataDir, DataPlace
 from redkeep.model.endpoint import ProxyReport
 from redkeep.model.engine.process import ProcessFacts
 from redkeep.model.engine.versions import Engine
+from redkeep.model.failover.rule import NO_MAJORITY
 from redkeep.model.firewall import HostFirewall
 from redkeep.model.memory.otherdeployments import Neighbour
 from redkeep.model.memory.otherprograms import Programs
@@ -167,7 +169,7 @@ class SentinelEntry(Value):
         return [peer.address for peer in self.sentinel_details if peer.flags & {"s_down", "o_down"}]
 
 
-#: The settings with which the gate starts a replica of a Sentinel deployment.
+#: The settings with which a host keeps its replica out of elections (``hostscripts/bar/``).
 BAR = {"replica-priority": "0", "cluster-replica-no-failover": "yes"}
 
 
@@ -208,9 +210,14 @@ class NodeView(Value):
         return read_copy(self.info, self.keys, self.offset, self.description)
 
     @property
-    def is_barred_since_start(self) -> bool:
-        """Whether its gate keeps it out of the Sentinels' elections until it has synced (``hostscripts/bar/``)."""
-        return self.info.get("cluster_enabled") != "1" and BAR.items() <= self.config.items()
+    def is_barred_by_host(self) -> bool:
+        """Whether its host keeps it out of elections until it is in sync (``model/failover/rule.py``)."""
+        return BAR.items() <= self.config.items()
+
+    @property
+    def refuses_without_majority(self) -> bool:
+        """Whether its host makes it refuse writes, because the other hosts can replace it."""
+        return self.config.get("min-replicas-to-write") == str(NO_MAJORITY)
 
     @property
     def module_names(self) -> frozenset[str]:
@@ -292,6 +299,11 @@ class HostFacts(Value):
     #: the folders of former primaries that the start script gate/main.sh holds back until most hosts answer, because
     #: another server might be the primary now
     awaiting_majority: frozenset[str] = frozenset()
+    #: those among them that have the newest copy of all servers that answer, so that the owner can promote them,
+    #: each with the Unix time of its last write
+    awaiting_promotion: Mapping[str, int] = field(default_factory=dict)
+    #: server folder -> the writes that this replica may lack
+    stale: Mapping[str, Stale] = field(default_factory=dict)
     #: ``bash``, and ``systemd`` if we use it -> its version as (major, minor)
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     #: "missing" if the deployment's firewall rules are not loaded, "changed" if other rules are, and otherwise empty

@@ -9,6 +9,7 @@ from functools import cached_property
 from redkeep.hostscripts import script
 from redkeep.model.containers.bridges import NO_CONTAINERS
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.doctor.checkup import number
 from redkeep.model.engine.serverdefaults import EngineDefaults
 from redkeep.model.engine.versions import Engine, EngineRequest, Installed
 from redkeep.model.hostfiles import RemoteFile
@@ -28,6 +29,7 @@ from redkeep.planning.growth.forms import is_frozen, starts_plain
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
 from redkeep.planning.hostfiles.alerts import LookSettings, alerts_settings
+from redkeep.planning.hostfiles.events import event_units, is_watched
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
@@ -242,8 +244,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         files.append(RemoteFile(layout.tmpfiles, units.tmpfiles_file(inputs.system(name)).encode(), 0o644))
         reserve = reserve_record(inputs.spec, inputs.facts.get(name))
         files.append(RemoteFile(layout.memory_reserve, reserve.encode(), 0o600))
-        keep_units = units.keep_units(layout, inputs.system(name), alerts=inputs.spec.hosts_alert)
-        files += [RemoteFile(path, text.encode(), 0o644) for path, text in keep_units.items()]
+        files += _timer_files(inputs, name)
         if name in inputs.facts and inputs.facts[name].family == "apt":
             files.append(RemoteFile(layout.needrestart, _NEEDRESTART, 0o644))
         if series := inputs.series.get(name):
@@ -303,6 +304,22 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         certificate=certificate.digest if certificate else "",
         openings=host_openings(inputs.spec, inputs.all_nodes, inputs.all_addresses, name, former, containers),
     )
+
+
+def _timer_files(inputs: ComposeInputs, host: str) -> Iterator[RemoteFile]:
+    spec, layout, system = inputs.spec, inputs.layout, inputs.system(host)
+    nodes = [
+        layout.node(node.port, sentinel=False)
+        if node.kind == "server"
+        else layout.node(node.ports[0], sentinel=True)
+        for node in inputs.all_nodes.on(host)
+    ]
+    has_events = is_watched(spec) and not all(node.sentinel for node in nodes)
+    texts = units.keep_units(layout, system, alerts=spec.hosts_alert, events=has_events)
+    yield RemoteFile(layout.events_script, script("events").encode(), 0o755)
+    yield RemoteFile(layout.notify_script, script("notify").encode(), 0o755)
+    for path, text in (texts | event_units(spec, layout, nodes, system)).items():
+        yield RemoteFile(path, text.encode(), 0o644)
 
 
 def _desired_node(inputs: ComposeInputs, placed: PlacedNode, *, frozen: bool = False) -> DesiredNode:
@@ -472,6 +489,10 @@ def _gate_settings(inputs: ComposeInputs, placed: PlacedNode, installed: Install
         clear_ports=tuple(sorted({n.port for n in inputs.all_nodes.servers if n.tls_stage})),
         own_addresses=_own_addresses(host),
         short_stop=bool(spec.updates and spec.updates.outage) and spec.rdb and spec.aof and not spec.replicas,
+        # With fewer pings, the replica of an idle primary hears nothing for longer.
+        limit_seconds=spec.timing.loss_limit_s + number(spec.settings.get("repl-ping-replica-period"), 1) - 1,
+        is_cache=spec.is_cache,
+        is_watched=is_watched(spec) and mode != "standalone",
     )
 
 

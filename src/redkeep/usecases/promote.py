@@ -26,14 +26,17 @@ from redkeep.planning.derive import State
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.endpoint.proxies import reachable_proxies
 from redkeep.planning.failover.recovery import (
+    COST_OF_RESUMING,
     cost_of_ending,
     failed_primary,
     lacks_majority,
     outage_after_promotion,
     promotion_cost,
     promotions,
+    replaced_by,
     unconfirmed_primary,
     wait_to_end,
+    waiting_primary,
 )
 from redkeep.planning.failover.successor import promotion_step
 from redkeep.planning.failover.switchover import is_primary
@@ -45,12 +48,14 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.endwait import end_wait
-from redkeep.run.steps.failover.promote import fail_over
-from redkeep.run.waiting import wait_for
+from redkeep.run.steps.failover.promote import fail_over, require_silence
+from redkeep.run.steps.replication.roles import resume
+from redkeep.run.waiting import wait_for, wait_or_fail
 from redkeep.state import promotion
 from redkeep.state.localstate import LocalState
 from redkeep.usecases.apply.risks import confirm_risk
-from redkeep.usecases.newerstore import Look, newer_in_store
+from redkeep.usecases.apply.survivingdata import Store
+from redkeep.usecases.newerstore import StoreNews, newer_in_store, take_from_store
 
 #: Seconds to wait for replicas that are starting. A gate whose peers are off needs about 15.
 _START_S = 45
@@ -64,7 +69,7 @@ class PromoteResult(Value):
     applications: tuple[str, ...] = ()
     #: the new primaries of other shards, in a Cluster that had no majority
     others: tuple[str, ...] = ()
-    #: whether the node was the primary already, and the proxies were told to use it without a majority
+    #: whether the node was the primary already, and may now confirm writes without a majority
     confirmed: bool = False
     #: a sentence for each proxy whose host cannot be reached
     unchecked: tuple[str, ...] = ()
@@ -73,7 +78,7 @@ class PromoteResult(Value):
 
 
 async def promote(
-    spec: Spec, file: Path, name: str, *, look: Look, approve: Approve, emit: Emit
+    spec: Spec, file: Path, name: str, *, store: Store, approve: Approve, emit: Emit
 ) -> PromoteResult:
     """Raises ``RefusedError`` if the primary still runs, or if the engine can replace it by itself."""
     refuse_adopted(spec, file)
@@ -85,13 +90,37 @@ async def promote(
         state = await begin_change(deployment, "promote")
         node = state.desired.server(name, "redkeep promote")
         state = await _with_started_replicas(deployment, state, node)
-        result = await _promote(deployment, state, node, look, approve, emit)
+        result = await _promote(deployment, state, node, store, approve, emit)
+        await _await_writes(deployment, node)
         if spec.endpoint:
             state = await with_current_proxies(
                 deployment, await current_state(deployment, state, hosts=False)
             )
             await _require_writes_through_proxies(deployment, state, node)
         return replace(result, unchecked=tuple(c.text for c in unchecked_proxies(deployment, state)))
+
+
+async def _await_writes(deployment: Session, primary: DesiredNode) -> None:
+    """A host looks twice a second whether its primary may confirm writes again."""
+
+    async def confirms() -> bool:
+        view = await deployment.fleet.view(primary)
+        return isinstance(view, NodeView) and not view.refuses_without_majority
+
+    what = tr("{node} to accept writes", node=primary.name)
+    await wait_or_fail(
+        what, confirms, stalled_after=_START_S, where=primary.host, next=Run("check"), poll=0.2
+    )
+
+
+async def _take_newer(
+    store: Store, news: StoreNews, deployment: Session, state: State, approve: Approve, emit: Emit
+) -> None:
+    for copy in news.behind:
+        now = await current_state(deployment, state, hosts=False)
+        if _has_no_primary(now, copy.node.shard):
+            context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
+            await take_from_store(store.stage, deployment, state, context, copy)
 
 
 async def _with_started_replicas(deployment: Session, state: State, node: DesiredNode) -> State:
@@ -125,22 +154,24 @@ def _has_no_primary(state: State, shard: int) -> bool:
 
 
 async def _promote(
-    deployment: Session, state: State, node: DesiredNode, look: Look, approve: Approve, emit: Emit
+    deployment: Session, state: State, node: DesiredNode, store: Store, approve: Approve, emit: Emit
 ) -> PromoteResult:
     if is_primary(state.observed, node):
         if watched := _still_watched(state):  # someone has promoted it behind the Sentinels' back
-            return await _without_majority(deployment, state, watched, node, look, approve, emit)
+            return await _without_majority(deployment, state, watched, node, store, approve, emit)
         if node == unconfirmed_primary(state.desired, state.observed):
-            return await _without_majority(deployment, state, None, node, look, approve, emit)
+            return await _without_majority(deployment, state, None, node, store, approve, emit)
         return PromoteResult(node.name, None)
+    if node == waiting_primary(state.desired, state.observed):
+        return await _resume(deployment, state, node, store, approve, emit)
     if wait := wait_to_end(state.desired, state.observed):
-        return await _end_wait(deployment, state, wait, node, look, approve, emit)
+        return await _end_wait(deployment, state, wait, node, store, approve, emit)
     old = failed_primary(state.desired, state.observed, node)
     _require_best(state.desired, state.observed, node)
     if lacks_majority(state.desired, state.observed):
-        return await _without_majority(deployment, state, old, node, look, approve, emit)
-    newer = await newer_in_store(look, deployment, state, [node])
-    approval = _question(state.desired, state.observed, old, node, [*newer.values()])
+        return await _without_majority(deployment, state, old, node, store, approve, emit)
+    newer = await newer_in_store(store.look, deployment, state, [node])
+    approval = _question(state.desired, state.observed, old, node, [*newer.lines.values()])
     await confirm(approve, approval, next=tr("run the command again"))
 
     async def replan(after: str) -> Round[Context]:
@@ -155,13 +186,67 @@ async def _promote(
         )
 
     async with deployment.locked("promote"):
+        if newer.behind:  # a restart would hide that the primary still feeds this replica
+            await require_silence(
+                Context(deployment.fleet, state.desired, state.observed, approve, emit), old, node
+            )
+        await _take_newer(store, newer, deployment, state, approve, emit)
         journal, actions = deployment.journal("promote"), {"promote": fail_over}
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
         if deployment.spec.mode == "standalone":
-            view = await deployment.fleet.view(node)
-            history = view.info.get("master_replid", "") if isinstance(view, NodeView) else ""
-            promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
+            await _remember(deployment, state, node)
     return PromoteResult(node.name, old.name, approval.applications, costs=(approval.detail,))
+
+
+async def _resume(
+    deployment: Session, state: State, node: DesiredNode, store: Store, approve: Approve, emit: Emit
+) -> PromoteResult:
+    """Starts a former primary that cannot learn whether it was replaced."""
+    newer = await newer_in_store(store.look, deployment, state, [node])
+    known = replaced_by(state.observed, node)
+    cost = joined(". ", [known or COST_OF_RESUMING, *newer.lines.values()])
+    if known or lacks_majority(state.desired, state.observed):
+        risk = RefusedError(cost, where=node.name, next=tr("start the other hosts"))
+        await confirm_risk(approve, deployment.spec, "lost-writes", risk)
+    else:
+        text = tr("stop waiting, and make {node} the primary?", node=node.name)
+        await confirm(approve, question(text, cost), next=tr("run the command again"))
+    passwords = {"sentinel": deployment.secrets.sentinel}
+
+    async def replan(after: str) -> Round[Context]:
+        now = await current_state(deployment, state, hosts=False)
+        context = Context(deployment.fleet, now.desired, now.observed, approve, emit, passwords)
+        if after or is_primary(now.observed, node):
+            return Round(Plan(), context)
+        if not _has_no_primary(now, node.shard):
+            raise _wait_has_ended(node)
+        return Round(Plan.of([node.step("replicate", "promote", tr("end the wait"))]), context)
+
+    async with deployment.locked("promote"):
+        await _take_newer(store, newer, deployment, state, approve, emit)
+        journal, actions = deployment.journal("promote"), {"promote": resume}
+        await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
+        await _remember(deployment, state, node)
+    return PromoteResult(node.name, node.name, costs=(cost,))
+
+
+def _wait_has_ended(node: DesiredNode) -> RefusedError:
+    return RefusedError(
+        tr("the wait has ended meanwhile, and {node} is not the primary", node=node.name),
+        where=node.host,
+        next=Run("status"),
+    )
+
+
+async def _remember(deployment: Session, state: State, node: DesiredNode) -> None:
+    """No vote records this promotion, so this computer does."""
+    now = (await current_state(deployment, state, hosts=False)).observed
+    if deployment.spec.mode == "standalone":
+        view = now.views.get(node.name)
+        history = view.info.get("master_replid", "") if view else ""
+        promotion.save(deployment.local_state, deployment.unfinished, node.name, history)
+    elif epoch := max(promotion.sentinel_epochs(now), default=0):
+        promotion.save(deployment.local_state, deployment.unfinished, node.name, "", epoch)
 
 
 async def _end_wait(
@@ -169,7 +254,7 @@ async def _end_wait(
     state: State,
     wait: Wait,
     node: DesiredNode,
-    look: Look,
+    store: Store,
     approve: Approve,
     emit: Emit,
 ) -> PromoteResult:
@@ -177,14 +262,15 @@ async def _end_wait(
     if node.name not in state.observed.views:
         raise RefusedError(tr("{node} does not answer", node=node.name), where=node.host, next=Run("status"))
     _require_best(state.desired, state.observed, node)
-    newer = await newer_in_store(look, deployment, state, [node])
-    cost = joined(". ", [cost_of_ending(state.desired, state.observed, wait, node), *newer.values()])
+    newer = await newer_in_store(store.look, deployment, state, [node])
+    cost = joined(". ", [cost_of_ending(state.desired, state.observed, wait, node), *newer.lines.values()])
     text = tr("stop waiting, and make {node} the primary?", node=node.name)
     await confirm(approve, question(text, cost), next=tr("run the command again"))
 
     async def replan(after: str) -> Round[Context]:
         now = await current_state(deployment, state, hosts=False)
-        context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
+        passwords = {"sentinel": deployment.secrets.sentinel}
+        context = Context(deployment.fleet, now.desired, now.observed, approve, emit, passwords)
         if is_primary(now.observed, node):
             return Round(Plan(), context)
         current = wait_to_end(now.desired, now.observed)
@@ -193,15 +279,12 @@ async def _end_wait(
             or not current
             or (current.primary, current.has_returned) != (wait.primary, wait.has_returned)
         ):
-            raise RefusedError(
-                tr("the wait has ended meanwhile, and {node} is not the primary", node=node.name),
-                where=node.host,
-                next=Run("status"),
-            )
-        step = node.step("replicate", "promote", tr("end the wait"), primary=wait.primary.name)
+            raise _wait_has_ended(node)
+        step = node.step("replicate", "promote", tr("end the wait"))
         return Round(Plan.of([step]), context)
 
     async with deployment.locked("promote"):
+        await _take_newer(store, newer, deployment, state, approve, emit)
         journal, actions = deployment.journal("promote"), {"promote": end_wait}
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
     return PromoteResult(node.name, wait.primary.name, costs=(cost,))
@@ -248,13 +331,13 @@ async def _without_majority(
     state: State,
     old: DesiredNode | None,
     new: DesiredNode,
-    look: Look,
+    store: Store,
     approve: Approve,
     emit: Emit,
 ) -> PromoteResult:
     """Replaces all primaries whose hosts are off, because a Cluster serves no key until it has a majority again.
 
-    Without ``old``, ``new`` is the primary already, and only the proxies wait for a majority.
+    Without ``old``, ``new`` is the primary already, and only lacks a majority.
     """
     desired, observed = state.desired, state.observed
     for proxy, view in reachable_proxies(desired, observed):
@@ -277,7 +360,8 @@ async def _without_majority(
     }
     costs = [promotion_cost(desired, observed, n, name) for name, n in successors.items()]
     replicas = [n for n in successors.values() if not is_primary(observed, n)]
-    costs += (await newer_in_store(look, deployment, state, replicas)).values()
+    newer = await newer_in_store(store.look, deployment, state, replicas)
+    costs += newer.lines.values()
     costs += filter(None, [outage_after_promotion(desired, observed, new)])
     risk = RefusedError(
         tr(
@@ -300,7 +384,7 @@ async def _without_majority(
         if not steps and (watched := _still_watched(now)):
             steps = [promotion_step(now.desired, now.observed, new, watched)]
         if not steps and new == unconfirmed_primary(now.desired, now.observed):
-            why = tr("the proxies wait for a majority of the Sentinels")
+            why = tr("the primary waits for a majority of the Sentinels")
             steps = [Step("monitor", "watch-again", "", why=why, args={"primary": new.name})]
         return Round(
             Plan.of(steps), Context(deployment.fleet, now.desired, now.observed, approve, emit, passwords)
@@ -308,12 +392,11 @@ async def _without_majority(
 
     passwords = {"sentinel": deployment.secrets.sentinel}
     async with deployment.locked("promote"):
+        await _take_newer(store, newer, deployment, state, approve, emit)
         journal = deployment.journal("promote")
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=ACTIONS)
         if old and deployment.spec.mode == "sentinel":
-            now = (await current_state(deployment, state, hosts=False)).observed
-            if epoch := max(promotion.sentinel_epochs(now), default=0):
-                promotion.save(deployment.local_state, deployment.unfinished, new.name, "", epoch)
+            await _remember(deployment, state, new)
     others = tuple(node.name for node in successors.values() if node != new)
     return PromoteResult(
         new.name, old.name if old else None, others=others, confirmed=not old, costs=tuple(costs)

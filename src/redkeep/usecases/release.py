@@ -12,19 +12,24 @@ from redkeep.hostscripts import invocation
 from redkeep.messages import joined, tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.engine.serverdefaults import defaults_of
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.hostfiles import RemoteFile
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.endpoint.proxies import reachable_proxies
+from redkeep.planning.hostfiles.redisconf import AGE_LIMIT
 from redkeep.planning.hostfiles.uninstall import remove_timers_script
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.hostfiles.unixsocket import with_socket
 from redkeep.planning.planner import plan as plan_apply
+from redkeep.planning.replication.sentinelfile import script_edit
+from redkeep.run.context import Context
 from redkeep.run.door import begin_change
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_deployment
 from redkeep.run.session import Session
+from redkeep.run.steps.processes import restart_with_edit
 from redkeep.usecases.endpoint import front_lines
 
 #: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would
@@ -59,8 +64,8 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
             tr("stop managing {deployment} with Redkeep?", deployment=spec.name),
             tr(
                 "The servers keep running, and applications notice nothing. But Redkeep's scripts are removed: a primary "
-                "no longer switches over before it stops, and a former primary no longer checks for a new one "
-                "before it starts"
+                "no longer switches over before it stops or refuses writes when it is cut off, a stale replica can "
+                "be elected, and a former primary no longer checks for a new one before it starts"
             )
             + (". " + ended if (ended := ended_services(spec)) else ""),
         )
@@ -69,7 +74,17 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         )
         async with deployment.locked("release"):
             servers, hosts = state.desired.servers, state.desired.hosts.values()
+            if (
+                spec.mode == "cluster" and AGE_LIMIT not in spec.settings
+            ):  # the short limit needs the hosts' scripts
+                default = defaults_of(state.expected_engine)[AGE_LIMIT]
+                await asyncio.gather(
+                    *(deployment.fleet.call(n, "CONFIG", "SET", AGE_LIMIT, default) for n in servers)
+                )
             await asyncio.gather(*(deployment.fleet.call(node, "CONFIG", "REWRITE") for node in servers))
+            context = Context(deployment.fleet, state.desired, state.observed, approve, lambda _: None)
+            for node in state.desired.sentinels:  # a Sentinel does not start if its script is missing
+                await restart_with_edit(context, node, script_edit(spec.name, ""))
             await asyncio.gather(
                 *(_install_plain_units(deployment, h, state.desired.on(h.name)) for h in hosts)
             )
@@ -121,7 +136,7 @@ async def _install_plain_units(
     lines = ["systemctl daemon-reload", remove_timers_script(host.layout)]
     for node in nodes:
         paths = node.paths
-        lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env])}")
+        lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env, f'{paths.folder}/judged'])}")
         # nothing would renew these links, so they would hold on to old files
         lines.append(f"{as_user(user)}rm -rf {shlex.quote(f'{paths.data}/kept/current')}")
         # after its next start, the server writes its users to the ACL file itself (ACL SAVE)
@@ -132,6 +147,7 @@ async def _install_plain_units(
 async def _remove_redkeep_files(deployment: Session, host: DesiredHost) -> None:
     layout, base = host.layout, shlex.quote(host.layout.base)
     scripts = [layout.gate, layout.switchover, layout.crashed, layout.keep, f"{layout.base}/bin/backup"]
+    scripts += [layout.events_script, layout.notify_script]
     records = [layout.unfinished, layout.secrets, layout.identity]
     await deployment.fleet.hosts[host.name].run(
         f"rm -f {shlex.join([*scripts, *records])}; rmdir {base}/bin {base}/tls 2>/dev/null; true"

@@ -54,10 +54,12 @@ GONE, LOST, SHARD = "sentinel blank blank blank", "sentinel blank blank lost", "
 async def test_a_shard_starts_empty_only_after_one_question(text, changes, stored, expected, monkeypatch):
     world = World(monkeypatch, text, changes)
     world.stub(survivingdata, "admit")
-    world.skip(survivingdata, "newer_in_store", result={})
+    world.skip(survivingdata, "newer_in_store", result=newerstore.StoreNews())
     deployment, state = session(world)
     store = survivingdata.Store(
-        AsyncMock(return_value={0: stored}), AsyncMock(side_effect=lambda *_: world.record("fetch", stored))
+        AsyncMock(return_value={0: stored}),
+        AsyncMock(side_effect=lambda *_: world.record("fetch", stored)),
+        None,
     )
 
     async def apply():
@@ -84,7 +86,7 @@ async def test_older_data_is_never_chosen_silently(text, until, stored, expected
     world = World(monkeypatch, text, [STORE])
     monkeypatch.setattr(newerstore, "complete_until", lambda *_: until)
     deployment, state = session(world)
-    store = survivingdata.Store(AsyncMock(return_value=stored), AsyncMock())
+    store = survivingdata.Store(AsyncMock(return_value=stored), None, None)
     (line,) = await store.lines(deployment, state, Plan.of([world.step(1)]))
     assert expected in line if expected else "backup store" not in line
 
@@ -143,7 +145,7 @@ async def test_promote_asks_and_looks_again(text, changes, expected, monkeypatch
     monkeypatch.setattr(promote.promotion, "save", Mock())
     deployment, state = session(world, promote)
     await world.check(
-        promote._promote(deployment, state, world.node(1), None, world.approve, ignore), expected
+        promote._promote(deployment, state, world.node(1), Mock(), world.approve, ignore), expected
     )
 
 

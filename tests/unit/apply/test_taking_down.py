@@ -18,6 +18,7 @@ from redkeep.planning.request import Request
 from redkeep.run.steps import removal
 from redkeep.usecases import destroy, promote, salvage
 from redkeep.usecases.apply import removals, survivingdata
+from redkeep.usecases.newerstore import StoreNews
 
 ON_DISK = folder(0, "data_places", DataPlace("/disk/app/6379/data", "/disk", mounted=True))
 NO_FILES, BROKEN = spec(rdb=False, aof=False), HostError("broken")
@@ -242,10 +243,10 @@ async def test_promote_believes_the_proxies_and_a_new_look(text, changes, answer
     deployment, state = session(world, promote)
     monkeypatch.setattr(promote.promotion, "save", lambda *_: world.record("save"))
     calls.skip(promote.promotion, sentinel_epochs=[3])
-    calls.skip(promote, reachable_proxies=[], newer_in_store={})
+    calls.skip(promote, reachable_proxies=[], newer_in_store=StoreNews())
     calls.skip(promote, unconfirmed_primary=world.node(1) if "unconfirmed" in answers else None)
     await world.check(
-        promote._promote(deployment, state, world.node(1), None, world.approve, ignore), expected
+        promote._promote(deployment, state, world.node(1), Mock(), world.approve, ignore), expected
     )
 
 
@@ -262,14 +263,17 @@ async def test_promote_succeeds_only_if_applications_can_write(
     deployment, state = session(world, promote, proxies=Stub(recorded=["p"]))
     calls.stub(promote, _promote=promote.PromoteResult("h2:6379", None))
     calls.skip(
-        promote, "refuse_adopted connect_in_outage host_key_prompt", LocalState=Mock(), write_problem=problem
+        promote,
+        "refuse_adopted connect_in_outage host_key_prompt _await_writes",
+        LocalState=Mock(),
+        write_problem=problem,
     )
     calls.skip(
         promote, open_deployment=nullcontext(deployment), begin_change=state, with_current_proxies=state
     )
     calls.skip(promote, reachable_proxies=[(Stub(host="p"), None)], unchecked_proxies=[])
     work = promote.promote(
-        Stub(name="app", endpoint=endpoint), "f", "h2:6379", look=None, approve=None, emit=ignore
+        Stub(name="app", endpoint=endpoint), "f", "h2:6379", store=None, approve=None, emit=ignore
     )
     await calls.check(work, expected)
 
@@ -281,9 +285,9 @@ async def test_promote_succeeds_only_if_applications_can_write(
 ])  # fmt: skip
 async def test_the_plan_says_which_data_survives(text, promoted, words, monkeypatch):
     world = World(monkeypatch, text, [spec(backup=True)])
-    monkeypatch.setattr(survivingdata, "newer_in_store", newer := AsyncMock(return_value={}))
+    monkeypatch.setattr(survivingdata, "newer_in_store", newer := AsyncMock(return_value=StoreNews()))
     plan = [Stub(node=world.names[promoted], stage="successor")] if promoted else []
-    lines = await survivingdata.Store(AsyncMock(return_value={}), None).lines(*session(world), plan)
+    lines = await survivingdata.Store(AsyncMock(return_value={}), None, None).lines(*session(world), plan)
     assert [words in line for line in lines] == [True] * bool(words)
     assert not promoted or newer.call_args.args[3] == [world.node(promoted)]
 
@@ -291,6 +295,6 @@ async def test_the_plan_says_which_data_survives(text, promoted, words, monkeypa
 def test_no_data_is_promised_that_no_host_has(monkeypatch):
     world = World(monkeypatch, "standalone blank blank blank")
     assert survivingdata._copy(world, world.node(0), None) == "it is new"
-    store = survivingdata.Store(None, None)
+    store = survivingdata.Store(None, None, None)
     store._seconds = {}
     assert "starts with what an earlier" in store._fate(Stub(node=world.node(0), is_marked=True))

@@ -159,5 +159,5 @@ def test_the_plan_says_that_sentinels_behind_a_cut_have_replaced_the_primary(
     async def look(_deployment, _state, refills, _for_restore):
         return {each.node.shard: refill._second_to_restore(state, store, each, 0) for each in refills}
 
-    lines = asyncio.run(newer_in_store(look, Stub(spec=spec), state, []))
+    lines = asyncio.run(newer_in_store(look, Stub(spec=spec), state, [])).lines
     assert ("The backup store can be newer" in lines.get(0, "")) == warned

@@ -44,7 +44,7 @@ async def test_a_newer_store_is_named_before_a_promotion(known, stored, line, mo
     lines = await newerstore.newer_in_store(
         AsyncMock(return_value=stored), world.desired, world, [world.node(1)]
     )
-    assert [line in text for text in lines.values()] == [True] * bool(line)
+    assert [line in text for text in lines.lines.values()] == [True] * bool(line)
 
 
 @pytest.mark.parametrize(("stored", "is_said"), [(NOW - 101, True), (NOW - 100, False)])
@@ -52,7 +52,7 @@ async def test_a_copy_with_a_later_write_than_the_store_says_so_first(stored, is
     files = view(1, description=description("/400+9"), info={"server_time_usec": str(NOW * 10**6)})
     world = World(monkeypatch, "standalone off restarted replica", [spec(backup=True), files])
     look = AsyncMock(return_value={0: stored})
-    (line,) = (await newerstore.newer_in_store(look, world.desired, world, [world.node(1)])).values()
+    (line,) = (await newerstore.newer_in_store(look, world.desired, world, [world.node(1)])).lines.values()
     assert line.startswith(f"{world.names[1]} got its last write at") == is_said
 
 

@@ -37,7 +37,7 @@ def flags_its_primary(*flags):
 
 def world_of(monkeypatch, text, changes):
     world = World(monkeypatch, text, changes)
-    world.stub(replication, "spawn_gate", "admit_alone")
+    world.stub(replication, "spawn_gate", "make_primary")
     world.stub(successor, "point_sentinels_to")
     world.skip(switchover, "closing_commands", result=[])
     monkeypatch.setattr(failover, "time", clock(10))
@@ -61,7 +61,8 @@ def world_of(monkeypatch, text, changes):
     ("lost, and too few know one", "sentinel lost replica replica", [entries("s1", replicas=())], PROMOTED),
     ("lost, and they can elect", "sentinel lost replica replica", [], "EngineError"),
     ("only off, and they know no replica", "sentinel off replica replica", [entries(replicas=())], "EngineError"),
-    ("barred for a lost host", "sentinel lost replica replica", [barred(1)], "admit_alone 1; EngineError"),
+    ("barred for a lost host", "sentinel lost replica replica", [barred(1, 2)], "make_primary 1"),
+    ("another can be elected", "sentinel lost replica replica", [barred(1)], "EngineError"),
     ("barred for a host that can return", "sentinel off replica replica", [barred(1)], "EngineError"),
 ])  # fmt: skip
 async def test_apply_promotes_only_if_nothing_else_can(text, changes, expected, monkeypatch):
@@ -145,16 +146,35 @@ async def test_the_gate_is_open_for_one_start_only(changes, expected, monkeypatc
 LIFTED = "1 CONFIG SET replica-priority 100; 1 CONFIG SET cluster-replica-no-failover no"
 
 
-@table(("last", "changes", "expected"), [
-    ("it was the last primary", 1, [entries(names=1)], f"{PROMOTED}; {LIFTED}"),
-    ("the Sentinels elect it", 0, [entries(names=1), promoted(1)], LIFTED),
-    ("they name a replica", 0, [entries(names=1)], f"{LIFTED}; StuckError"),
-    ("they disagree", 0, [entries("s1", names=1), promoted(1)], f"{LIFTED}; StuckError"),
-    ("they take it for down", 0, [entries(names=1, flags=DOWN), promoted(1)], f"{LIFTED}; StuckError"),
+MADE = f"{PROMOTED}; {LIFTED}; repoint_replicas 1"
+
+
+@table(("changes", "expected"), [
+    ("it was the last primary", [entries(names=1)], MADE),
+    ("the Sentinels name another", [], f"point_sentinels_to 1; {MADE}; StuckError"),
+    ("they disagree", [entries("s1", names=1)], f"point_sentinels_to 1; {MADE}; StuckError"),
+    ("they take it for down", [entries(names=1, flags=DOWN)], f"{MADE}; StuckError"),
 ])  # fmt: skip
-async def test_the_end_of_a_wait_promotes_only_the_last_primary(last, changes, expected, monkeypatch):
+async def test_the_end_of_a_wait_tells_the_sentinels_first(changes, expected, monkeypatch):
     world = World(monkeypatch, "sentinel off replica replica", changes)
-    await world.check(endwait.end_wait(world.context, world.step(1, primary=last)), expected)
+    world.stub(endwait, "point_sentinels_to", "repoint_replicas")
+    await world.check(endwait.end_wait(world.context, world.step(1)), expected)
+
+
+STARTED = "sh touch *start-anyway; launch 0; wait_until_ready 0; sh rm -f *start-anyway"
+
+
+@table(("text", "expected"), [
+    ("with Sentinels", "sentinel down off replica", f"point_sentinels_to 0; {STARTED}"),
+    ("without", "standalone down off replica", f"sh *gate.fences*; {STARTED}; spawn_gate 0"),
+])  # fmt: skip
+async def test_a_former_primary_that_the_owner_starts_outranks_the_absent_servers(
+    text, expected, monkeypatch
+):
+    world = World(monkeypatch, text)
+    world.stub(replication, "point_sentinels_to", "launch", "wait_until_ready", "spawn_gate")
+    world.skip(replication, "wait_or_fail")
+    await world.check(replication.resume(world.context, world.step(0)), expected)
 
 
 @table(ROW, [

@@ -20,6 +20,9 @@ from redkeep.planning.placement.assignment import PlacedNode, Placement, place
 ENDPOINT = {"port": 6400, "hosts": ({"name": "web"},)}
 
 
+CACHE = {"eviction": "allkeys-lru"}
+
+
 def spec_of(mode: str, hosts: int, zones: str = "", **keys: Any) -> Spec:
     listed = tuple(
         {"name": f"h{i}", "private": f"10.0.0.{i + 1}", "zone": zones[i] if zones else None}
@@ -69,6 +72,9 @@ class Simulation:
     def accepts_writes(self) -> bool:
         asked = sum(name in self.alive for name in self.voters)
         if self.mode == "sentinel" and (not asked or (self.endpoint and not 2 * asked > len(self.voters))):
+            return False
+        all_servers_run = all(n.name in self.alive for n in self.nodes if n.shard is not None)
+        if self.mode == "sentinel" and not (2 * asked > len(self.voters) or all_servers_run):
             return False
         return all(self.writable(shard) for shard in self.shards)
 
@@ -143,9 +149,10 @@ def test_cluster_survives_the_loss_of_any_of_three_zones() -> None:
     assert all(s.writes_now for s in failure_outcomes(spec, place(spec)) if s.kind == "zone")
 
 
-def test_sentinel_deployment_survives_the_loss_of_either_zone() -> None:
-    spec = spec_of("sentinel", 4, "aabb", replicas=1)
-    assert all(s.writes_now for s in failure_outcomes(spec, place(spec)) if s.kind == "zone")
+def test_sentinel_deployment_survives_the_zone_without_the_majority_and_a_cache_either() -> None:
+    for eviction, survived in ("noeviction", [True, False]), ("allkeys-lru", [True, True]):
+        spec = spec_of("sentinel", 4, "aabb", replicas=1, eviction=eviction)
+        assert [s.writes_now for s in failure_outcomes(spec, place(spec)) if s.kind == "zone"] == survived
 
 
 def _outcome(
@@ -284,7 +291,8 @@ def test_the_endpoint_stops_without_most_sentinels_although_the_primary_is_kept(
     ("spec", "line"),
     [
         (spec_of("sentinel", 1), "not the loss of host h0"),
-        (spec_of("sentinel", 2), "the loss of host h0; not of host h1 if the primary is there"),
+        (spec_of("sentinel", 2), "the loss of host h0; not of host h1"),
+        (spec_of("sentinel", 2, **CACHE), "the loss of host h0; not of host h1 if the primary is there"),
         (spec_of("sentinel", 2, endpoint=ENDPOINT), "the loss of host h0; not of host h1"),
         (spec_of("standalone", 2, replicas=1), "not the loss of host h0 or h1 if the primary is there"),
         (spec_of("sentinel", 3), "the loss of any host; not, for example, of hosts h0 + h1"),
@@ -294,7 +302,7 @@ def test_the_endpoint_stops_without_most_sentinels_although_the_primary_is_kept(
         ),
         (
             spec_of("sentinel", 3, "abb"),
-            "the loss of any host, zone a; not of zone b if the primary is there",
+            "the loss of any host, zone a; not of zone b",
         ),
         (spec_of("sentinel", 3, "abb", endpoint=ENDPOINT), "the loss of any host, zone a; not of zone b"),
         (
@@ -315,7 +323,7 @@ def test_the_first_plan_names_each_fatal_loss(spec: Spec, line: str) -> None:
 
 
 def test_status_names_the_host_that_a_switchover_would_make_fatal() -> None:
-    spec = spec_of("sentinel", 2)
+    spec = spec_of("sentinel", 2, **CACHE)
     assert "does not survive the loss of host h1 if the primary is there" in shared_host_note(
         spec, place(spec)
     )

@@ -329,13 +329,13 @@ async def test_writes_stay_paused_if_the_role_did_not_go_back(monkeypatch):
 
 @table(
     ("waits", "expected"),
-    [("no wait runs", None, "EngineError"), ("a wait must end", True, "admit_alone 1; EngineError")],
+    [("no wait runs", None, "EngineError"), ("a wait must end", True, "make_primary 1")],
 )
 async def test_the_server_that_all_sentinels_name_is_admitted_only_to_end_a_wait(
     waits, expected, monkeypatch
 ):
     world = World(monkeypatch, "sentinel lost replica replica", [entries(names=1)])
-    world.stub(roles, "admit_alone")
+    world.stub(roles, "make_primary")
     Calls(monkeypatch).skip(roles, is_needlessly_barred=True, current_wait=waits)
     await world.check(roles.promote(world.context, world.step(1)), expected)
 

@@ -1,6 +1,7 @@
 """Runs the real gate in a real data folder. Only the other servers and the clock come from the test."""
 
 import os
+import re
 import struct
 from typing import NamedTuple
 
@@ -56,6 +57,7 @@ _SETTINGS = {
     "PERSISTENCE": "aof",
     "APPENDFSYNC": "everysec",
     "WAIT_PEERS": 5,
+    "LOSS_LIMIT": 8,
     "SERVER": "true",
     "BOOT": "boot",
     "ANYWAY": "",
@@ -171,7 +173,7 @@ def run(folder, code, files=None, replies=None, *, later=None, mode="standalone"
     assert "command not found" not in log
     output, _, end = output.rpartition("@")
     second, starts_as = end.split()
-    sent = (folder / "sent").read_text().splitlines()
+    sent = re.sub(r"(may be elected) at \d*", r"\1", (folder / "sent").read_text()).splitlines()
     return Run(status, output.strip(), int(second), starts_as, sent, log, folder / "data")
 
 

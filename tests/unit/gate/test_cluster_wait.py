@@ -1,4 +1,4 @@
-"""When a restarted replica of a Cluster may be elected although it has not synced."""
+"""When a restarted replica of a Cluster may be elected although it has not synced. A cache needs no proof of its age."""
 
 from tests.unit.gate.gateworld import (
     ID,
@@ -40,7 +40,9 @@ WAITING, FEW = own() | view(), view({TWO: "master,fail? - 0 0 2 connected 100-19
 
 def sent_by_watch(folder, replies, later=None, files=None):
     times = "2 269 270 272 539 540 600 "
-    return run(folder, "watch_cluster_bar", files, replies, later=later, mode="cluster", TIMES=times).sent
+    files = {"gate.copy": ("-,-,-,-,1,-,-,\n", 5)} | (files or {})
+    options = {"later": later, "mode": "cluster", "TIMES": times, "CACHE": "yes"}
+    return run(folder, "watch_replica starting", files, replies, **options).sent
 
 
 @table(
@@ -65,7 +67,7 @@ def sent_by_watch(folder, replies, later=None, files=None):
         ("half is no majority", WAITING | view({FIVE: "master,fail - 0 0 2 connected 7"}), {}, None),
         ("a majority comes late", WAITING | FEW, {"from-270": view()}, 539),
         ("no view", own(), {}, None),
-        ("another replica has ended the wait", WAITING | {f"{OWN}-SCRIPT-EXISTS": "1"}, {}, 0),
+        ("another replica has ended the wait", WAITING | {f"{OWN}-SCRIPT-EXISTS": "1"}, {}, 2),
     ],
 )
 def test_the_wait_ends(replies, later, second, tmp_path):

@@ -19,7 +19,7 @@ def test_what_each_call_of_the_gate_does(tmp_path):
         "gate", "wait_for_address", "stop_old_voter", "remove_leftovers", "read_form", "write_modules"
     )
     code += saying("take_back", "fence_others", "abort_stuck_failover", "flock")
-    code += saying("watch_cluster_bar", "after_start_with_sentinels")
+    code += saying("watch_replica", "judge", "after_start_with_sentinels")
     code += (
         "load_settings() { :; }; show_copy() { :; }; kill() { :; }; mountpoint() { false; }; set -- $WORDS\n"
     )
@@ -42,7 +42,8 @@ def test_what_each_call_of_the_gate_does(tmp_path):
         ("it copies newer writes", after | returns, "take_back; 0"),
         ("it fences", after | {"6379/data/gate.fences": ""}, "fence_others; 0"),
         ("with Sentinels", after | {"MODE": "sentinel"}, "after_start_with_sentinels; 0"),
-        ("in a Cluster", after | returns | {"MODE": "cluster"}, "watch_cluster_bar; 0"),
+        ("in a Cluster", after | returns | {"MODE": "cluster"}, "watch_replica starting; 0"),
+        ("after an event", {"WORDS": "--judge 6379"}, "judge; 0"),
         ("a switchover", {"WORDS": "--failover 6379"}, "abort_stuck_failover; 0"),
         ("a promotion", {"WORDS": "--fence 6379", f"{OWN}-INFO": ""},
          "own SCRIPT LOAD -- redkeep: promoted by the operator to; fence_others anew; 0"),
@@ -226,7 +227,7 @@ def test_a_primary_notes_the_source_of_newer_writes_before_it_follows(tmp_path):
     code = (
         DISK + f"read_peers() {{ AHEAD={ONE} NEW_PRIMARY= FOLLOWED_BY_PEER= SILENT= ABSENT= REPLIES=(); }}\n"
     )
-    code += "follow() { say follow $1; exit; }; gate_replication"
+    code += "has_witness() { :; }; follow() { say follow $1; exit; }; gate_replication"
     check(tmp_path, "gate", code, {"SENTINELS": "", "LIMIT": 1}, [
         ("noted", {}, "sync gate.returns; follow 10.0.0.2"),
         ("it cannot be noted", {"gate.returns/file": ""}, "waits"),
@@ -244,20 +245,18 @@ def test_a_primary_takes_its_role_back_during_a_pause(tmp_path):
 
 
 def test_a_primary_that_was_replaced_during_its_start_follows_the_elected_one(tmp_path):
-    code = (
-        saying("release_hold", "watch_bar", "offer_for_election")
-        + "after_start_with_sentinels; echo $SECONDS"
-    )
+    code = saying("release_hold", "watch_replica") + "after_start_with_sentinels; echo $SECONDS"
     usual = {"node.conf": "", f"{OWN}-INFO": server("master", run_id="own")} | peers(server("master"))
     replaced, follows = sentinels(sentinel(ONE)), "own REPLICAOF 10.0.0.2 6379"
     check(tmp_path, "gate", code, usual, [
-        ("it is still the primary", sentinels(sentinel()), "watch_bar; 15"),
-        ("no Sentinel answers", {}, "watch_bar; 15"),
-        ("replaced", replaced, f"watch_bar; {follows}; own CONFIG REWRITE; 0"),
-        ("it refuses", replaced | {f"{OWN}-REPLICAOF": "-LOADING", "LIMIT": 1}, f"watch_bar; {follows}; {follows}; waits"),
-        ("it does not answer", replaced | {f"{OWN}-INFO": SILENT, "LIMIT": 0}, "watch_bar; waits"),
-        ("a replica", replaced | {"node.conf": "replicaof a 1"}, "watch_bar; offer_for_election; 0"),
-        ("held", {"node.conf": "replicaof 127.0.0.1 2"}, "release_hold; watch_bar; offer_for_election; 0"),
+        ("it is still the primary", sentinels(sentinel()), "watch_replica starting; 15"),
+        ("no Sentinel answers", {}, "watch_replica starting; 15"),
+        ("replaced", replaced, f"watch_replica starting; {follows}; own CONFIG REWRITE; 0"),
+        ("it refuses", replaced | {f"{OWN}-REPLICAOF": "-LOADING", "LIMIT": 1},
+         f"watch_replica starting; {follows}; {follows}; waits"),
+        ("it does not answer", replaced | {f"{OWN}-INFO": SILENT, "LIMIT": 0}, "watch_replica starting; waits"),
+        ("a replica", replaced | {"node.conf": "replicaof a 1"}, "watch_replica starting; 0"),
+        ("held", {"node.conf": "replicaof 127.0.0.1 2"}, "release_hold; watch_replica starting; 0"),
     ])  # fmt: skip
 
 

@@ -1,6 +1,5 @@
 """What the gate does after a start: when a server becomes the primary, and when a replica may be elected."""
 
-from tests.bash import call
 from tests.unit.gate.gateworld import (
     CLEAN,
     ME,
@@ -82,15 +81,6 @@ HELD = own("127.0.0.1,2")
             "",
             f"0 {PROMOTE}",
         ),
-        ("a replica outlived it", HELD | sentinels(US, US), f"clean {TWO}", f"240 {PROMOTE}"),
-        (
-            "that replica is back",
-            HELD | sentinels(US, US) | peers(two=BARRED),
-            f"clean {TWO}",
-            f"0 {PROMOTE}",
-        ),
-        ("all Sentinels are back", HELD | ALL_US, f"clean {TWO}", f"0 {PROMOTE}"),
-        ("it was the last to stop", HELD | sentinels(US, US), "clean", f"0 {PROMOTE}"),
     ],
 )
 def test_a_held_primary_is_released(replies, stop, first, tmp_path):
@@ -99,16 +89,11 @@ def test_a_held_primary_is_released(replies, stop, first, tmp_path):
     assert result.sent[:1] == ([first] if first else [])
 
 
-def seen(ago):
-    return {"AT": NOW - 100, "REPLICAS": f"{ONE}={NOW - 102} {TWO}={NOW - ago}"}
-
-
 @table(
     ("files", "noted"),
     [
-        ("a rebooted primary", aof_disk(CLEAN, "old", **seen(160)), f"clean {ONE}"),
-        ("no reboot", aof_disk(CLEAN, **seen(102)), "clean"),
-        ("a replica", aof_disk(CLEAN, "old", **seen(102)) | following(ONE), "clean"),
+        ("a primary", aof_disk(CLEAN), "clean"),
+        ("a replica", aof_disk(CLEAN, "old") | following(ONE), "clean"),
         ("a replica that had not synced", aof_disk(CLEAN, STALE=NOW - 500) | following(ONE), ""),
         ("a crash", aof_disk() | following(ONE), ""),
     ],
@@ -116,6 +101,12 @@ def seen(ago):
 def test_the_last_stop_is_noted(files, noted, tmp_path):
     result = run(tmp_path, "gate", files | {"gate.stop": ("clean old", 5)}, ALL_US, mode="sentinel")
     assert (result.data / "gate.stop").read_text() == f"{noted}\n"
+
+
+def watch(folder, files, replies, **options):
+    """A cache waits for its primary like any deployment, and then needs no proof: see test_rule_for_replicas.py."""
+    code, settings = "offer_for_election() { :; }; watch_replica starting", {"CACHE": "yes"} | options
+    return run(folder, code, files, replies, mode="sentinel", **settings)
 
 
 LINKED, WAITING = own(master_link_status="up"), own() | sentinels(ITS_DOWN, ITS_DOWN)
@@ -155,7 +146,7 @@ SYNCING = own(master_sync_in_progress=1) | sentinels(ITS_DOWN, ITS_DOWN)
 )
 def test_a_restarted_replica_may_be_elected(replies, later, second, tmp_path):
     times = "2 269 270 272 539 600 "
-    sent = run(tmp_path, "watch_bar", {}, replies, later=later, mode="sentinel", TIMES=times).sent
+    sent = watch(tmp_path, {}, replies, later=later, TIMES=times).sent
     assert [line for line in sent if "CONFIG SET" in line] == (
         []
         if second is None
@@ -198,7 +189,7 @@ LONG_DOWN = sentinel(ONE, "master,s_down,o_down,disconnected", o_down_time=3001,
     ],
 )
 def test_only_the_best_copy_becomes_electable(replies, first, tmp_path):
-    sent = run(tmp_path, "watch_bar", {}, WAITING | replies, mode="sentinel", TIMES="270 272 ").sent
+    sent = watch(tmp_path, {}, WAITING | replies, TIMES="270 272 ").sent
     assert sent[:1] == ([f"270 {first}"] if first else [])
     assert any(LIFT in line for line in sent) == (first == LIFT)
 
@@ -216,7 +207,7 @@ def test_only_the_best_copy_becomes_electable(replies, first, tmp_path):
     ],
 )
 def test_the_end_of_the_wait_is_noted_for_the_alerts(other, noted, tmp_path):
-    result = run(tmp_path, "watch_bar", {}, WAITING | other, mode="sentinel", TIMES="2 ")
+    result = watch(tmp_path, {}, WAITING | other, TIMES="2 ")
     assert (result.data / "gate.until").read_text() == f"{NOW + 268} {noted}\n"
 
 
@@ -230,6 +221,7 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
         ("no Sentinel knows a successor", NAMED, "clean", {}, f"2 {PROMOTE}"),
         ("behind the fence", NAMED | own("127.0.0.1,1"), "clean", {}, f"2 {PROMOTE}"),
         ("an absent one might", MOST | peers(BARRED), "clean", {}, f"240 {PROMOTE}"),
+        ("only a cache gives up waiting", MOST | peers(BARRED), "clean", {"CACHE": ""}, None),
         ("but all servers are replicas", MOST | peers(BARRED, BARRED), "clean", {}, f"2 {PROMOTE}"),
         ("no majority", own() | sentinels(US) | peers(BARRED, BARRED), "clean", {}, None),
         ("another is named", own() | sentinels(US, US, THEM), "clean", {}, None),
@@ -279,35 +271,10 @@ RDB, FURTHER = {"PERSISTENCE": "rdb"}, server(slave_priority=0, slave_repl_offse
 )
 def test_the_last_primary_takes_its_role_back(replies, stop, settings, first, tmp_path):
     files = aof_disk(STALE=NOW - 100) | {"gate.stop": (stop, 5)}
-    result = run(
-        tmp_path, "watch_bar", files, replies, later=PROMOTED, mode="sentinel", TIMES="2 239 240 ", **settings
-    )
+    result = watch(tmp_path, files, replies, later=PROMOTED, TIMES="2 239 240 ", **settings)
     assert result.sent[:1] == ([first] if first else [])
     reports_no_loss = f"STALE {NOW - 100}" not in (result.data / "kept/current/state").read_text()
     assert reports_no_loss == bool(stop and first)
-
-
-@table(
-    ("reply", "before", "is_lifted"),
-    [
-        ("it has synced", server(slave_priority=0, master_link_status="up"), "", True),
-        ("it waits", server(slave_priority=0, uptime_in_seconds=269), "", False),
-        ("it has waited", server(slave_priority=0, uptime_in_seconds=270), "", True),
-        ("another has more", server(slave_priority=0, uptime_in_seconds=270), f"OTHER='{FURTHER}';", False),
-        (
-            "the gate still watches",
-            server(slave_priority=0, uptime_in_seconds=999),
-            "exec 9<start.conf; flock 9;",
-            False,
-        ),
-    ],
-)
-def test_the_timer_ends_a_bar_that_nothing_watches(reply, before, is_lifted, tmp_path):
-    (tmp_path / "start.conf").touch()
-    code = 'OWN=$1; query() { if [ $1 = 127.0.0.1,6379 ]; then echo "$OWN"; else echo "${OTHER-}"; fi; }; '
-    code += f'lift_bar() {{ echo lifted; }}; {before} lift_forgotten_bar "$1"'
-    settings = {"MODE": "sentinel", "ADDRESS": "10.0.0.1", "PORT": 6379, "PEERS": TWO}
-    assert call("keep", code, reply, folder=tmp_path, **settings)[1] == "lifted\n" * is_lifted
 
 
 def test_a_replica_that_is_promoted_while_it_waits_stays_the_primary(tmp_path):

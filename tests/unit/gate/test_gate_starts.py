@@ -30,6 +30,7 @@ RESTARTED, PRIMARY = server(), server("master")
 AHEAD = server(master_link_down_since_seconds=100)
 BARRED = server(slave_priority=0)
 WRONG_PASSWORD, BAD_CERTIFICATE = "-WRONGPASS invalid", "certificate verify failed"
+RELEASE = "SCRIPT LOAD -- redkeep: r may be elected"
 RDB = {"PERSISTENCE": "rdb"}
 
 
@@ -222,7 +223,8 @@ def linked_until(ago, **fields):
 )
 def test_without_sentinels(files, replies, settings, outcome, tmp_path):
     (tmp_path / "6379").mkdir()
-    result = run(tmp_path / "6379", "gate", files, replies, **settings)
+    # A cache does not wait for an absent successor; test_rule_for_primaries.py has that wait.
+    result = run(tmp_path / "6379", "gate", files, replies, CACHE="yes", **settings)
     assert result.outcome == outcome, result.log
     if result.status == 0 and "gate.fences" in files:
         assert f"0 {ONE} REPLICAOF 127.0.0.1 1" in result.sent
@@ -406,7 +408,13 @@ FORCE = f"{ONE} CLUSTER FAILOVER FORCE"
         ("a replica is ahead", POWER_CUT, views(USUAL) | peers(AHEAD), "waits", FORCE),
         ("killed, and no election succeeds", KILLED, views(USUAL) | peers(AHEAD), "primary at 99", FORCE),
         ("too few votes", KILLED, views(USUAL, ONE) | peers(AHEAD), "waits", "voter"),
-        ("it must not be promoted", POWER_CUT, views(NO_FAILOVER) | peers(AHEAD), "waits", ""),
+        (
+            "it must not be promoted",
+            POWER_CUT,
+            views(NO_FAILOVER) | peers(AHEAD),
+            "waits",
+            f"{ONE} {RELEASE}",
+        ),
         ("it was just promoted", KILLED, views(USUAL) | peers(PRIMARY), "waits", ""),
         ("restarted together", POWER_CUT, views(USUAL) | peers(RESTARTED), "primary at 0", ""),
         ("a stopped replica", KILLED, views(USUAL, TWO, FOUR), "primary at 0", ""),

@@ -48,6 +48,8 @@ def test_the_guard_bars_each_process_and_ends_with_the_restored_keys(tmp_path):
         ("it restarts", {f"after-CONFIG/{ONE}-INFO": server(run_id="new")}, f"{barred}; {barred}; waits"),
         ("the gate must not end the bar", {"SETTING": "replica-priority", "LIMIT": 0},
          "one CONFIG SET cluster-replica-no-failover no; one CONFIG SET replica-priority on; waits"),
+        ("nor in a Cluster", {"SETTING": "cluster-replica-no-failover", "LIMIT": 0},
+         "one CONFIG SET replica-priority 100; one CONFIG SET cluster-replica-no-failover on; waits"),
         ("it is still away", peers(), "waits"),
         ("its host was removed", peers() | record(), ""),
     ])  # fmt: skip

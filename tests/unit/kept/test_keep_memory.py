@@ -143,14 +143,14 @@ def test_a_record_counts_only_if_it_is_on_the_disk(tmp_path):
 
 
 _STEPS = r"""
-for step in expire rewrite_if_suspect save_at_stop skip_last_snapshot repeat_refused_stop lift_forgotten_bar; do
+for step in expire rewrite_if_suspect save_at_stop skip_last_snapshot repeat_refused_stop; do
     eval "$step() { say $step; }"
 done
 finish_resume() { :; }
 lock_kept() { $LOCKS; }
 look() { say look; INFO=$ANSWER; return 3; }
 """
-TIMER = "look; rewrite_if_suspect; lift_forgotten_bar"
+TIMER = "look; rewrite_if_suspect"
 STOP = "expire; look; rewrite_if_suspect; save_at_stop; skip_last_snapshot; repeat_refused_stop"
 
 

@@ -455,7 +455,8 @@ def _write_files(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
         initial_config = node.initial_config.content.decode()
         if node.sentinel:
             match = re.search(r"^sentinel monitor \S+ (\S+) (\d+)", initial_config, re.MULTILINE)
-            changes["watch_settings"] = sentinel_settings(setup.spec)
+            script = re.findall(r'^sentinel (notification-script) \S+ "(.*)"', initial_config, re.MULTILINE)
+            changes["watch_settings"] = sentinel_settings(setup.spec) | dict(script)
             changes["peer_password"] = node.peer_password
         else:
             match = re.search(r"^replicaof (\S+) (\d+)", initial_config, re.MULTILINE)
@@ -552,6 +553,11 @@ def _watch_again(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
             world = _monitor(setup, world, desired, replace(step, node=node.name))
             world = world.with_server(node.name, stale_addresses=frozenset())
     return world
+
+
+def _set_sentinel_script(setup: Setup, world: World, desired: Desired, step: Step) -> World:
+    script = {"notification-script": desired.hosts[step.host].layout.notify_script}
+    return world.with_server(step.node, watch_settings={**world.servers[step.node].watch_settings, **script})
 
 
 def _set_sentinel(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -664,6 +670,7 @@ _ACTIONS: dict[str, Callable[[Setup, World, Desired, Step], World]] = {
     "monitor": _monitor,
     "watch-again": _watch_again,
     "set-sentinel": _set_sentinel,
+    "set-sentinel-script": _set_sentinel_script,
     "set-sentinel-password": _set_sentinel_password,
     "forget": _forget,
     "move-slots": _move_slots,

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def promote(
-    node: str = typer.Argument(..., metavar="NODE|HOST", help="Replica that becomes the primary."),
+    node: str = typer.Argument(..., metavar="NODE|HOST", help="Server that becomes the primary."),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -27,18 +27,22 @@ def promote(
 
     Example: redkeep promote sz-2:6379
 
-    Use it when 'redkeep status' advises it: in standalone mode, in a Cluster whose replica has restarted while its
-    primary stayed down, while restarted servers wait for one with newer data, or if so many hosts are off that no
-    majority can vote. Writes that only the old primary has are missing afterwards.
+    Use it when 'redkeep status' advises it: in standalone mode, if the replica may lack too many writes for an
+    election, while a former primary waits for a server that might have replaced it, or if so many hosts are off that
+    no majority can vote. The replica first gets the newer writes that the backup store has. Writes that only the old
+    primary has are missing afterwards.
     The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
     """
     spec = load_spec(file)
-    from redkeep.backup.refill import look
+    from redkeep.backup.refill import fetch, look, stage
+    from redkeep.usecases.apply.survivingdata import Store
     from redkeep.usecases.promote import promote as use_case
 
     # The old address is dead already, so applications lose nothing by the new one.
     result = run(
-        lambda approve, emit: use_case(spec, file, node, look=look, approve=approve, emit=emit),
+        lambda approve, emit: use_case(
+            spec, file, node, store=Store(look, fetch, stage), approve=approve, emit=emit
+        ),
         yes=yes,
         applications_ready=yes,
     )
@@ -53,7 +57,7 @@ def promote(
 def _text(result: PromoteResult) -> str:
     if result.confirmed:
         return tr(
-            "{primary} stays the primary, and the proxies may use it without a majority",
+            "{primary} stays the primary, and confirms writes without a majority",
             primary=result.primary,
         )
     if result.replaced is None:

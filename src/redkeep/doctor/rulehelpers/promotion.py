@@ -46,11 +46,13 @@ class Ineligible(Value):
 
 def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | None:
     """Returns why this replica would not be promoted, or ``None`` if no reason is known."""
-    if node.cluster:
-        return _ineligible_in_cluster(node, node.cluster)
-    if node.live_view and node.live_view.is_barred_since_start:
+    if node.live_view and node.live_view.is_barred_by_host:
         if not node.live_view.link_up:
-            return Ineligible(tr("it has restarted, and stays out of elections until it has synced"))
+            return Ineligible(
+                tr("it may lack confirmed writes, and stays out of elections until it has synced")
+            )
+    elif node.cluster:
+        return _ineligible_in_cluster(node, node.cluster)
     elif node.info.get("slave_priority") == "0":
         name = _setting_name(node, "replica-priority")
         return Ineligible("replica-priority 0 (INFO replication)", name, "100")

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.messages import tr
 from redkeep.model.doctor.checkup import Node, number
-from redkeep.model.topology import BAR
 from redkeep.model.values import Value
+from redkeep.planning.edits.settings import is_set_by_host
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
 #: Settings whose running value normally differs from the configuration file. They are lists, or depend on how the
@@ -62,7 +62,7 @@ def setting_differences(node: Node) -> Iterator[SettingDifference]:
         running = view.config.get(name)
         if running is None or (name in skipped and name not in wanted):
             continue
-        if name in BAR and view.is_barred_since_start:
+        if is_set_by_host(name, view):
             continue
         if name == "dir" and name in wanted and running.split("/")[-3:] == wanted[name].split("/")[-3:]:
             continue  # NAME/PORT/data; with data_dir, that is a link, and the server reports its target

@@ -496,8 +496,9 @@ def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> s
             if checkup.spec and newest.live_view and waits_in_cluster(newest.live_view):
                 return tr(
                     "{newest} has restarted, and its primary might return with newer data. So it stays out of "
-                    "elections for at most five minutes, or until you promote it.",
+                    "elections. {status} says for how long, and how to end that.",
                     newest=newest,
+                    status=Run("status").conditional,
                 )
             return tr(
                 "The Cluster does not promote its replica {newest}: {evidence}. Writes stay stopped until the "

@@ -25,6 +25,7 @@ from redkeep.model.network.transfer import sync_transfer
 from redkeep.model.topology import Address, NodeView, ReplicaLine
 from redkeep.model.typed.sizes import duration, human
 from redkeep.observe.replicationrate import BACKLOG_S, MAX_LAG_BYTES, write_rate
+from redkeep.planning.hostfiles.events import is_watched
 
 
 @rule("replication-broken", "error")
@@ -305,6 +306,8 @@ def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
 
 @rule("write-safety", "info", needs=("config",))
 def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
+    if checkup.spec and is_watched(checkup.spec):  # its hosts stop a primary that is cut off
+        return
     groups = by_key(
         (_evidence_of_unsafe_writes(node), node)
         for node, _ in checkup.primaries

@@ -22,6 +22,7 @@ from redkeep.hostscripts import invocation, script
 from redkeep.messages import tr
 from redkeep.model.containers.bridges import parse_containers
 from redkeep.model.copies.dataage import parse_heard
+from redkeep.model.copies.stale import parse_stale
 from redkeep.model.doctor.sentinelfile import saved_settings
 from redkeep.model.grouping import by_key
 from redkeep.model.memory.otherdeployments import parse_neighbours
@@ -204,7 +205,11 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         blank_folders=frozenset(name for kind, name in _words(parts["contents"], 2) if kind == "blank"),
         used_folders=frozenset(name for kind, name in _words(parts["contents"], 2) if kind == "used"),
         saved_primaries=_configured_primaries(parts),
-        awaiting_majority=frozenset(folder for folder, what in waits.items() if what == "majority"),
+        awaiting_majority=frozenset(folder for folder, what in waits.items() if what != "address"),
+        awaiting_promotion={
+            folder: int(what.split()[1]) for folder, what in waits.items() if what.startswith("successor ")
+        },
+        stale={folder: parse_stale(line) for folder, line in _marks(parts, "gate.stale").items()},
         awaiting_address=frozenset(folder for folder, what in waits.items() if what == "address"),
         installed_as=installed_as[1] if installed_as else "",
         cluster_ids={folder: line[:40] for folder, line in _marks(parts, "nodes.conf").items()},

@@ -137,6 +137,7 @@ look_at_host() {
 # look_at_records: runs as the servers' user, who owns these files. keep/copy.sh has their format.
 look_at_records() {
     local copy port record reason since until
+    if [ -n "${CACHE-}" ]; then return; fi # a cache may lose keys at any time
     set +f
     for copy in "$BASE"/[0-9]*/data/kept/[0-9]*; do
         if [[ ! ${copy##*/} =~ ^[0-9-]+$ || ! -d $copy || -e $copy/seen ]]; then continue; fi

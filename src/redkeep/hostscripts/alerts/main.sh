@@ -162,6 +162,7 @@ if [ "${1-}" = --servers ]; then
     SEEN=$2 NOW=$(now) BASE=${SELF%/*/*}
     ask_servers
     look_at_waits
+    look_at_stale
     look_at_series
     look_at_records
     exit 0

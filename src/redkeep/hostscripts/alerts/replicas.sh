@@ -80,10 +80,25 @@ read_loop() {
     if [ $((NOW - times[0])) -le $((times[0] - times[2] + 30)) ]; then IS_LOOPING=yes; fi
 }
 
+# judge_copies PRIMARY: says so while no replica has its writes. A full sync alone is no news. Needs SYNC_STATES.
+judge_copies() {
+    local shard=${SHARDS[$1]} index has_lost=false
+    for index in "${!SYNC_STATES[@]}"; do
+        if is_down "$index" || [ "${SYNC_STATES[index]}" = unlinked ]; then
+            has_lost=true
+        elif [ "${SYNC_STATES[index]}" != syncing ]; then
+            return
+        fi
+    done
+    if [ "${STATES[$1]-up}" != up ] || [ ${#SYNC_STATES[@]} = 0 ]; then return; fi
+    if $has_lost || was_seen one-copy "$shard"; then echo "one-copy $shard ${NAMES[$1]}"; fi
+}
+
 # judge_replicas PRIMARY INFO: a replica that syncs again and again gives one of the two alerts, and keeps it.
 judge_replicas() {
     local shard=${SHARDS[$1]} index node state is_reported='' loop_is_reported=''
     read_sync_states "$@"
+    judge_copies "$1"
     read_loop "$shard" "$2"
     if [ -n "$IS_LOOPING" ] && was_seen resync-loop "$shard"; then loop_is_reported=yes; fi
     for index in "${!SYNC_STATES[@]}"; do
@@ -110,6 +125,7 @@ repeat_replicas() {
     local index
     repeat_line resync-loop "$1"
     repeat_line no-failover "$1"
+    repeat_line one-copy "$1"
     for index in "${!NAMES[@]}"; do
         if [ "${SHARDS[index]}" = "$1" ]; then repeat_line out-of-sync "${NAMES[index]}"; fi
     done

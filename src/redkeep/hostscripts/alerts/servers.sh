@@ -78,7 +78,15 @@ find_primary() {
             KEYS[index]=0
         fi
     done
-    if [ $best = -1 ]; then echo "no-writes 0 - none"; fi
+    if [ $best = -1 ] && read_behind; then # the primary works, and only this host cannot reach it
+        echo "out-of-sync ${NAMES[VALUE]} unlinked"
+        repeat_line primary 0
+        for index in "${!NAMES[@]}"; do
+            if [ "${NAMES[index]%:*}" = "${last%:*}" ]; then STATES[index]=up; fi
+        done
+    elif [ $best = -1 ]; then
+        echo "no-writes 0 - none"
+    fi
     for index in "${!KEYS[@]}"; do
         if [ $best = 0 ] && [ "${STATES[index]}" = up ]; then STATES[index]=READONLY; fi
     done

@@ -31,3 +31,25 @@ look_at_waits() {
         if [ -n "$off" ]; then echo "waiting ${SHARDS[own]} ${off#,} $end $best $(print_copy "$doubt" "$doubt_time")"; fi
     done
 }
+
+# look_at_stale: prints a line if the best copy of a shard without a primary is on this host, and may not be elected
+# (bar/replica.sh). Needs ask_servers.
+look_at_stale() {
+    local own file state from until best
+    for own in "${!NAMES[@]}"; do
+        file=$BASE/${NAMES[own]##*:}/data/gate.stale
+        if [[ ${NAMES[own]%:*} != "$HOST" || ! -s $file ]] || is_down "$own"; then continue; fi
+        read -r state from until best <"$file"
+        if [ "$state" = outage ] && is_number "$from" && is_number "$until" && read_index "$best" && [ "$VALUE" = "$own" ]; then
+            echo "stale-copy ${SHARDS[own]} ${NAMES[own]} $from $until"
+        fi
+    done
+}
+
+# read_behind: sets VALUE to the index of a replica on this host whose primary runs without it, by the word of the voters.
+read_behind() {
+    for VALUE in "${!NAMES[@]}"; do
+        if [ "${NAMES[VALUE]%:*}" = "$HOST" ] && grep -qs '^behind ' "$BASE/${NAMES[VALUE]##*:}/data/gate.stale"; then return 0; fi
+    done
+    return 1
+}

@@ -21,7 +21,7 @@ choose_copy() {
     for asked in "${!TARGETS[@]}"; do
         address=${TARGETS[asked]} info=${REPLIES[asked]}
         if ! field_is role slave "$info" || is_outdated "$address"; then continue; fi
-        if [ "$MODE" = sentinel ] && is_barred "$info" && has_synced "$info"; then continue; fi # not the bar of a restart
+        if [ "$MODE" = sentinel ] && is_cache && is_barred "$info" && has_synced "$info"; then continue; fi # barred by hand
         if field_is loading 1 "$info"; then status=1; fi
         read_copy "$address" "$info"
         if [ "$address" = "127.0.0.1,$PORT" ]; then address=$own; fi

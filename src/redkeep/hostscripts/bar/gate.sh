@@ -1,6 +1,8 @@
+# ---------------------------------------------------------------- the bar around a start
+# A restarted replica starts barred: its primary may have accepted writes while it was down.
 #include bar/common.sh
 
-# The last primary waits for a possible successor for less time than the replicas wait for it.
+# The last primary of a cache waits for a possible successor for less time than the replicas wait for it.
 SUCCESSOR_SECONDS=$((BAR_SECONDS - 30))
 
 # bar_replica: runs just before a start, after start.conf was written. A held primary can become a replica too.
@@ -12,39 +14,50 @@ bar_replica() {
     fi
 }
 
-# note_stop: if the server has stopped with every write that it had, writes "clean" into gate.stop. After a reboot of a
-# primary, the replicas that outlived it follow: the Sentinels might have promoted one of them. Needs load_state.
+# note_stop: if the server has stopped with every write that it had, writes "clean" into gate.stop. Needs load_state.
 note_stop() {
-    local word text=''
+    local text=''
     if [ "$MODE" != sentinel ]; then return; fi
-    if $STOPPED_CLEANLY && $LOST_NOTHING && [ -z "$K_STALE" ]; then
-        text=clean
-        for word in $K_REPLICAS; do
-            if $WAS_PRIMARY && has_rebooted && [ "${word#*=}" = $((${K_AT:-0} - 2)) ]; then text+=" ${word%=*}"; fi
-        done
-    fi
+    if $STOPPED_CLEANLY && $LOST_NOTHING && [ -z "$K_STALE" ]; then text=clean; fi
     { echo "$text" >gate.stop; } 2>/dev/null
 }
 
-# A server cannot change the settings of another one. This empty script in the cache of a barred replica ends its wait.
-release_mark() { printf -- '-- redkeep: %s may be elected' "$(field run_id "$1")"; }
+# A server cannot change the settings of another one. This empty script in the cache of a replica lets it be elected. It
+# holds only until the replica gets the next write.
+release_mark() { printf -- '-- redkeep: %s may be elected at %s' "$(field run_id "$1")" "$(field slave_repl_offset "$1")"; }
 
-# release_replica ADDRESS: ends the wait of that peer.
+# release_replica ADDRESS: lets that peer be elected.
 release_replica() {
     local info
     info=$(query "$1" INFO)
     if [ "$MODE" = cluster ] || is_barred "$info"; then query "$1" SCRIPT LOAD "$(release_mark "$info")" >/dev/null; fi
 }
 
-# end_wait: makes the best copy electable. True if that is ours. Needs read_sentinels.
+# release_ahead: for a former primary whose replica AHEAD has more than its own files. If those are gone, that proves
+# nothing, unless the replica was in sync at our last look. Needs load_state.
+release_ahead() {
+    if $EMPTY && [[ $PERSISTENCE == *aof* ]] && ! is_cache; then
+        if ! lookup "$AHEAD" "$K_REPLICAS" || [ $((VALUE + LOSS_LIMIT)) -lt "${K_AT:-0}" ]; then return 1; fi
+    fi
+    release_replica "$AHEAD"
+}
+
+# end_wait: makes the best of the copies in RIVALS electable. True if that is ours. Needs ask_voters.
 end_wait() {
     local sentinel
-    if ! choose_copy "$PEERS" || [ -z "$BEST" ]; then return 1; fi
+    if ! choose_copy "$RIVALS" || [ -z "$BEST" ]; then return 1; fi
     log_choice
     if is_best; then return 0; fi
-    release_replica "$BEST"
+    if [ "$MODE" = sentinel ] || ! has_synced "$BEST_INFO"; then release_replica "$BEST"; fi
     if ! has_synced "$BEST_INFO"; then return 1; fi
-    # It has outlived the primary. A Sentinel that has started later rejects it, because its link has been down for too long.
+    # It has outlived the primary, and its link has been down for too long for the engine, while no majority could vote.
+    if [ "$MODE" = cluster ]; then
+        if [ $((SECONDS - LAST_FORCE)) -ge 10 ]; then
+            LAST_FORCE=$SECONDS
+            query "$BEST" CLUSTER FAILOVER FORCE >/dev/null
+        fi
+        return 1
+    fi
     FOLLOWED=${ELECTED_HOST,,},$ELECTED_PORT
     for sentinel in $SENTINELS; do
         if [ "${sentinel%,*}" = "${BEST%,*}" ]; then SENTINELS=$sentinel ask_for_failover between_attempts; fi
@@ -56,18 +69,10 @@ sentinel_count() { wc -w <<<"$SENTINELS"; }
 most_sentinels_answer() { [ $((ANSWERING * 2)) -gt "$(sentinel_count)" ]; }
 all_sentinels_answer() { [ "$ANSWERING" = "$(sentinel_count)" ]; }
 
-# awaits_successor WAITED: true while a replica that outlived this primary is absent, and so is a Sentinel that could
-# have promoted it. Only that Sentinel might have heard of the result. Needs read_sentinels.
-awaits_successor() {
-    local -a words=()
-    local replica
-    if [ -s gate.stop ]; then read -r -a words <gate.stop; fi
-    if [ "$1" -ge $SUCCESSOR_SECONDS ] || all_sentinels_answer; then return 1; fi
-    for replica in "${words[@]:1}"; do
-        if [[ " $PEERS " == *" $replica "* ]] && ! read_field role "$(query "$replica" INFO replication)"; then return 0; fi
-    done
-    return 1
-}
+# sentinels_are_witnesses: true if no server can have been promoted without the knowledge of a Sentinel that answers.
+# redkeep promote overrules a minority only. A Sentinel that has a run ID of the primary has run since before the
+# primary stopped, so with one more there was a majority. Needs read_sentinels.
+sentinels_are_witnesses() { all_sentinels_answer || [ $(((SAW_IT_RUN + 1) * 2)) -gt "$(sentinel_count)" ]; }
 
 # follows_member INFO: false for a replica of another deployment's server, as in a migration.
 follows_member() {
@@ -107,7 +112,7 @@ step_of_last_primary() {
     done
     if grep -qs ^clean gate.stop && all_sentinels_answer; then
         echo resume # clients write only to a server that a Sentinel has named
-    elif ! $all_answer && [ "$2" -lt $SUCCESSOR_SECONDS ]; then
+    elif ! $all_answer && { [ "$2" -lt $SUCCESSOR_SECONDS ] || ! may_resume "$(truth is_cache)" true "$(truth all_sentinels_answer)"; }; then
         echo wait
     elif $is_ahead && ! grep -qs ^clean gate.stop; then
         echo yield
@@ -131,6 +136,17 @@ resume_role() {
     set_primary "127.0.0.1,$PORT" NO ONE
 }
 
+# act_as_last_primary OWN_INFO WAITED: takes the step of step_of_last_primary.
+act_as_last_primary() {
+    set_targets "$PEERS"
+    query_all INFO
+    case $(step_of_last_primary "$1" "$2") in
+        resume) resume_role ;;
+        yield) if choose_copy "$PEERS" && [ -n "$BEST" ]; then release_replica "$BEST"; fi ;;
+        wait) if is_cache && [ "$2" -gt 0 ]; then note_wait $((SUCCESSOR_SECONDS - $2)) "$PEERS"; fi ;;
+    esac
+}
+
 # restarts_wait PRIMARY_INFO SEEN: true if the server that the Sentinels name has returned, so that the wait begins anew.
 # SEEN is the run ID that it had first. One that fails at each start must not prolong the wait for ever.
 restarts_wait() {
@@ -145,59 +161,4 @@ would_replace_primary() {
     if ! field_is master_link_status up "$1" || [ "$2" -ge "$BAR_SECONDS" ]; then return 1; fi
     read_sentinels
     [[ $FLAGS == *o_down* || $REPLICA_FOR_MS -gt 9000 ]]
-}
-
-# watch_bar: runs after a start, and returns when the bar has ended. The wait counts only while the Sentinels could elect.
-watch_bar() {
-    local me=127.0.0.1,$PORT info primary seen='' began looked=0 since limit
-    exec 5<start.conf
-    flock 5 # a watch_bar from before the last restart might still run
-    began=$(uptime_seconds) since=$began
-    while :; do
-        info='Connection refused'
-        if own_server_listens; then info=$(query "$me" INFO); fi
-        if ! read_field role "$info"; then
-            if ! is_silent "$info" && [ $(($(uptime_seconds) - began)) -ge 10 ]; then break; fi # the server has stopped
-        elif has_synced "$info" || ! is_barred "$info"; then
-            if ! would_replace_primary "$info" $(($(uptime_seconds) - since)); then
-                lift_bar
-                break
-            fi
-        elif field_is master_sync_in_progress 1 "$info" || [ $(($(uptime_seconds) - began)) -lt 2 ]; then
-            since=$(uptime_seconds)
-        elif [ "$looked" != "$(uptime_seconds)" ]; then
-            looked=$(uptime_seconds)
-            if has_script "$me" "$(release_mark "$info")"; then
-                lift_bar
-                break
-            fi
-            read_sentinels
-            limit=$BAR_SECONDS
-            if ! most_sentinels_answer; then
-                since=$looked
-            elif is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
-                limit=$SUCCESSOR_SECONDS
-                set_targets "$PEERS"
-                query_all INFO
-                case $(step_of_last_primary "$info" $((looked - since))) in
-                    resume) resume_role && continue ;;
-                    yield) if choose_copy "$PEERS" && [ -n "$BEST" ]; then release_replica "$BEST"; fi ;;
-                esac
-            else
-                primary=$(query "$ELECTED_HOST,$ELECTED_PORT" INFO)
-                if restarts_wait "$primary" "$seen"; then since=$looked seen=$(field run_id "$primary"); fi
-            fi
-            if [ "$since" = "$looked" ]; then
-                forget_wait
-            elif [ $((looked - since)) -lt "$BAR_SECONDS" ]; then
-                note_wait $((since + limit - looked)) "$PEERS"
-            elif end_wait; then
-                lift_bar
-                break
-            fi
-        fi
-        if [ $(($(uptime_seconds) - began)) -lt 10 ]; then sleep_for 0.05; else sleep_for 0.3; fi
-    done
-    forget_wait
-    exec 5<&-
 }

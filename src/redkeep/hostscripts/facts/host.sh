@@ -100,8 +100,8 @@ done
 echo @replicaof; [ -z "$started" ] || as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
 echo @sentinels; set -- "$BASE"/sentinel-*; [ ! -e "$1" ] || as_user "$SERVER_USER" grep -saE '^(bind |sentinel (auth-|sentinel-|announce-|rename-command))' \
     /dev/null "$BASE"/*/data/sentinel.conf
-echo @marks; set -- "$BASE"/*/data; [ ! -e "$1" ] && [ ! -L "$1" ] || as_user "$SERVER_USER" grep -saoE '^(majority|address|slots [0-9,-]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|STALE|ROLE|ID|KEYS) [0-9a-z, ]+$' \
-    /dev/null "$BASE"/*/data/kept/current/state "$BASE"/*/data/gate.waits "$BASE"/*/data/.redkeep-refill "$BASE"/*/data/nodes.conf
+echo @marks; set -- "$BASE"/*/data; [ ! -e "$1" ] && [ ! -L "$1" ] || as_user "$SERVER_USER" grep -saoE '^(majority|successor [0-9]+|address|slots [0-9,-]+|(behind|outage|unknown) [0-9]+ [0-9]+ [^ ]+)$|^[0-9a-f]{40} [^ ]+ myself|^(HEARD|CURRENT|STALE|ROLE|ID|KEYS) [0-9a-z, ]+$' \
+    /dev/null "$BASE"/*/data/kept/current/state "$BASE"/*/data/gate.waits "$BASE"/*/data/gate.stale "$BASE"/*/data/.redkeep-refill "$BASE"/*/data/nodes.conf
 echo @installed; [ $manager != systemd ] || [ ! -e "$BASE/identity" ] ||
     grep -shE "^Description=.* of ${BASE##*/}\$" /etc/systemd/system/redkeep-"${BASE##*/}"-*[0-9].service
 echo @unknownfiles; for d in "$BASE"/*/data; do

@@ -173,5 +173,12 @@ fence_others() {
     done
     rm -f gate.fences # from now on, any of those servers may become the primary
 }
+
+# was_promoted_later ADDRESS INFO: true if the operator has promoted that server, and it has started after our stop.
+was_promoted_later() {
+    field_is role master "$2" && read_number uptime_in_seconds "$2" && ! changed_within "$VALUE" gate.fences &&
+        has_script "$1" "$(promotion_mark "$2")"
+}
+
 is_fenced() { [ -e gate.fences ] && [[ " $(<gate.fences) " == *" $1 "* ]]; }
 

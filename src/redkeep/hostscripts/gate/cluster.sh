@@ -227,6 +227,7 @@ gate_cluster() {
         read_peers
         [ -z "$SILENT" ] || mark_maybe_ahead "$SILENT"
         if [ -n "$AHEAD" ]; then
+            release_ahead # it may have our own bar
             delay_start 1 "the replica ${AHEAD/,/:} holds writes that this node lacks, and its" \
                 "cluster-replica-no-failover prevents its promotion; set that to no, $ANYWAY"
             limit_election

@@ -124,9 +124,10 @@ may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 #   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
 #   SILENT               the peers that did not answer, with the reason
 #   ABSENT               not empty if a peer is silent or stopped
+#   STILL_FOLLOWED       true if a replica has run since before our stop, and still follows this node
 read_peers() {
     local i info
-    AHEAD='' NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT='' ABSENT=''
+    AHEAD='' NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT='' ABSENT='' STILL_FOLLOWED=false
     forget_copies
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all INFO
@@ -134,6 +135,9 @@ read_peers() {
         info=${REPLIES[i]}
         if replicates_from_self "$info"; then
             INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
+            if ! was_never_linked "$info"; then STILL_FOLLOWED=true; fi
+        elif is_fenced "${TARGETS[i]}" && was_promoted_later "${TARGETS[i]}" "$info"; then
+            rm -f gate.fences
         elif is_fenced "${TARGETS[i]}"; then
             [ "$(field role "$info")" = master ] || continue
             # If this node was down for a long time, the operator might have made the fenced server the primary.

@@ -39,8 +39,7 @@ has_candidate() {
 }
 
 release_hold() {
-    local me=127.0.0.1,$PORT info loaded_at='' up_since=$SECONDS began
-    began=$(uptime_seconds)
+    local me=127.0.0.1,$PORT info loaded_at='' up_since=$SECONDS
     while :; do
         info=$(query "$me" INFO)
         if ! read_field role "$info"; then
@@ -51,10 +50,7 @@ release_hold() {
             read_sentinels
             ! follow_elected || return
             [ $((SEE_IT_UP * 2)) -gt "$ANSWERING" ] && [ -n "$loaded_at" ] || up_since=$SECONDS
-            if awaits_successor $(($(uptime_seconds) - began)); then
-                note_wait $((began + SUCCESSOR_SECONDS - $(uptime_seconds))) ''
-                sleep_for 0.5
-            elif may_release $((SECONDS - up_since)) $((SECONDS - ${loaded_at:=$SECONDS})); then
+            if may_release $((SECONDS - up_since)) $((SECONDS - ${loaded_at:=$SECONDS})); then
                 set_primary "$me" NO ONE
                 continue
             fi

@@ -4,14 +4,15 @@
 # make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
 # gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
-# gate --after N: runs in the background after a start; see show_copy, release_hold, watch_bar, watch_cluster_bar and take_back.
+# gate --after N: runs in the background after a start; see show_copy, release_hold, watch_replica and take_back.
+# gate --judge N: runs after an event, for a running server; see bar/judge.sh.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
 # A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
 # Replicas, Sentinels and nodes that have never run start at once, if their address leads to this machine. A
-# replica then stays out of elections until it has synced. After five minutes, the best one may be elected (bar/).
+# replica then stays out of elections until it has synced, or until the rule of bar/rule.sh allows its election.
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
@@ -21,7 +22,7 @@
 #   gate.boot     boot ID, persistence mode and log size at the last start
 #   gate.fsync    the appendfsync of the running server; redkeep apply updates it after CONFIG SET
 #   gate.address  the last evidence that this machine is the member (address.sh)
-#   gate.waits    exists while the gate waits for a majority of hosts, or for its address
+#   gate.waits    exists while the gate waits for other hosts, or for its address
 #   gate.mended   its time is that of the last repair of the append-only file
 #   gate.full     exists while such a repair waits for room; it is empty, because the disk is full
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
@@ -29,6 +30,8 @@
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
 #   gate.copy     how new the data was at the last start (position.sh)
 #   gate.until    when the wait of this restarted server ends, and with which copy (bar/choice.sh)
+#   gate.stale    the writes that this replica may lack, while it may not be elected (bar/replica.sh)
+#   gate.stored   redkeep promote has brought newer files from the backup store (take_stored)
 #   gate.stop     what the last stop means for the next primary (bar/gate.sh)
 #   gate.saves, gate.resumes, start.conf   a start from the snapshot of a planned stop; see resume/common.sh
 #   kept/         the files that a start or a full sync replaced; see keep/main.sh
@@ -66,8 +69,8 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/decide.sh
 #include gate/replication.sh
 #include gate/hold.sh
-#include bar/gate.sh
-#include bar/cluster.sh
+#include keep/lostprimary.sh
+#include bar/judge.sh
 
 #include gate/retry.sh
 
@@ -89,6 +92,7 @@ gate() {
         WAS_PRIMARY=true
         write_role
     fi
+    take_stored
     load_state
     read_disk
     drop_module_data
@@ -129,10 +133,9 @@ after_start_with_sentinels() {
     if is_replica && [ "$FOLLOWED" = "$HOLD" ]; then release_hold; fi
     forget_wait
     if is_replica; then
-        watch_bar
-        offer_for_election
+        watch_replica starting
     else
-        watch_bar
+        watch_replica starting
         watch_elections
     fi
 }
@@ -140,7 +143,7 @@ after_start_with_sentinels() {
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 OPTION=
 [[ ${1-} != --* ]] || { OPTION=$1 && shift; }
-NODE=${1:?usage: gate [--after | --failover | --fence] NODE_FOLDER}
+NODE=${1:?usage: gate [--after | --judge | --failover | --fence] NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* || -e $NODE/conf/gate.env || -n ${GATE_SETTINGS_OPEN-} ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 1
 # Waits while nodes/movedata.sh copies the data. Only root can open that file.
@@ -151,6 +154,7 @@ if [ -z "$OPTION" ] && disk_is_missing "$NODE"; then
 fi
 
 load_settings ${OPTION:+"$OPTION"}
+: "${LOSS_LIMIT:=8}" # during an upgrade of Redkeep, gate.env can be older than this script
 
 cd "$NODE/data" || exit 1
 umask 077
@@ -162,13 +166,14 @@ case $OPTION in
     --after)
         show_copy &
         if [ "$MODE" = cluster ]; then
-            watch_cluster_bar
+            watch_replica starting
             exit 0
         fi
         if [ "$MODE" = sentinel ]; then after_start_with_sentinels; fi
         [ ! -e gate.returns ] || take_back
         [ ! -e gate.fences ] || fence_others
         ;;
+    --judge) judge ;;
     --failover) abort_stuck_failover ;;
     --fence)
         query "127.0.0.1,$PORT" SCRIPT LOAD "$(promotion_mark "$(query "127.0.0.1,$PORT" INFO replication)")" >/dev/null

@@ -113,7 +113,7 @@ hold_name() {
 
 # show_copy: runs in the background after a start, and returns when the server has synced, is a primary, or has stopped.
 show_copy() {
-    local text info until run='' began
+    local text info until run='' began is_marked=false
     if [[ ! -s gate.copy || -z $GATE_USER ]]; then return; fi # an application could show any name
     text=$(<gate.copy) began=$(uptime_seconds)
     while :; do
@@ -125,6 +125,10 @@ show_copy() {
             continue
         fi
         if [ "${run:=$VALUE}" != "$VALUE" ]; then return; fi
+        if ! $is_marked && field_is loading 0 "$info"; then
+            is_marked=true
+            query "127.0.0.1,$PORT" SCRIPT LOAD "$HAS_OLD_FILES" >/dev/null
+        fi
         if field_is loading 0 "$info" && ! was_never_linked "$info"; then
             # A replaced primary of a Cluster starts with its old role, until it hears from the other nodes.
             if [ "$MODE" != cluster ] || ! field_is role master "$info" || ! read_number uptime_in_seconds "$info" ||

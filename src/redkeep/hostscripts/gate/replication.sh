@@ -100,11 +100,12 @@ wait_for_switchover() {
 #   SEE_IT_UP                   the number of Sentinels that are connected to that primary, and have a recent reply
 #   MARGIN_MS                   the time until the first Sentinel can consider a silent primary down; 0 if unknown
 #   REPLICA_FOR_MS              how much longer than down-after-milliseconds it has told a Sentinel that it is a replica
+#   SAW_IT_RUN                  the number of Sentinels that have seen their primary run
 #   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
 read_sentinels() {
     local sentinel margin epoch=-1
     ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
-    SEE_IT_UP=0 MARGIN_MS=$((2 ** 31)) REPLICA_FOR_MS=0
+    SAW_IT_RUN=0 SEE_IT_UP=0 MARGIN_MS=$((2 ** 31)) REPLICA_FOR_MS=0
     set_targets "$SENTINELS"
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all SENTINEL MASTER "$PRIMARY_NAME"
@@ -113,6 +114,7 @@ read_sentinels() {
         ((ANSWERING++))
         INFORMED_HOSTS+=" ${TARGETS[sentinel]%,*} "
         [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "$MONITORED_RUN_ID" ] || LOCALLY_MONITORED=true
+        if [ -n "$MONITORED_RUN_ID" ]; then SAW_IT_RUN=$((SAW_IT_RUN + 1)); fi
         FLAGS+=$MONITORED_FLAGS margin=0
         if [ -n "$MONITORED_LIMIT" ] && [ -n "$MONITORED_SILENCE" ] && [[ $MONITORED_FLAGS != *_down* ]]; then
             margin=$((MONITORED_LIMIT - MONITORED_SILENCE))
@@ -139,9 +141,21 @@ lacks_majority() {
     [ "$count" -gt 0 ]
 }
 
-# wait_for_hosts WHY: delays the start because hosts are missing. Exits with 1 once the gate has run for 60 s.
+# has_witness: true if something rules out that an absent server was promoted while this one was down. redkeep promote
+# makes the running replicas follow the new primary, and needs more time than the restart of a process.
+has_witness() {
+    if [ -n "$SENTINELS" ]; then
+        ! has_rebooted || sentinels_are_witnesses
+    else
+        $STILL_FOLLOWED || { ! has_rebooted && [ "${K_STOPPED:-0}" -ge $(($(now) - SECONDS - 30)) ]; }
+    fi
+}
+
+# wait_for_hosts WHY [promotable]: delays the start because hosts are missing. Exits with 1 once the gate has run for 60 s.
 wait_for_hosts() {
-    echo majority >gate.waits # for hosts/facts/host.py
+    local kind=majority
+    if [ -n "${2-}" ] && [ -z "$AHEAD" ] && ! $EMPTY; then kind="successor $NEWEST"; fi # no running server has more than our files
+    echo "$kind" >gate.waits # for hosts/facts/host.py
     delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
 }
@@ -184,8 +198,10 @@ gate_replication() {
             delay_start 0.2 "${FOLLOWED_BY_PEER/,/:} has a replica, so it is the primary now, but this host cannot reach it"
         elif [[ $FLAGS == *failover_in_progress* ]]; then
             delay_start 0.1 "the Sentinels are electing a primary"
+        elif [ -z "$NEW_PRIMARY$BAD_CERTIFICATES" ] && ! may_resume "$(truth is_cache)" "$(truth [ -n "$ABSENT" ])" "$(truth has_witness)"; then
+            wait_for_hosts "a server that does not answer may have replaced this primary, and have newer writes" promotable
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
-            if ! might_be_outdone; then release_replica "$AHEAD"; fi
+            if ! might_be_outdone; then release_ahead; fi
             delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
                 "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
             if [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] || [[ $FLAGS == *_down* ]]; then limit_election; fi
@@ -214,7 +230,7 @@ gate_replication() {
         elif lacks_majority && ! { { $DISK_COMPLETE || $KILLED; } && $LOCALLY_MONITORED; }; then
             # The exception: only our process died, its file is intact, and the local Sentinel was running all the
             # time. A restart is then no worse than if the process had kept running.
-            wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
+            wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes" promotable
         elif awaits_replicas; then
             wait_for_replicas
         elif awaits_other_disks "$ABSENT"; then

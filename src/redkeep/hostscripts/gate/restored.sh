@@ -40,3 +40,29 @@ start_refilled() {
     [ "$MODE" = cluster ] || rm -f .redkeep-refill
     allow_start "the first start of a shard that has no other copy"
 }
+
+# take_stored: puts the files that redkeep promote has brought from the backup store in place of the server's older ones.
+# gate.stored has the Unix time up to which they have the writes. Each step can be repeated after a crash.
+take_stored() {
+    local file second
+    if [ ! -s gate.stored ] || ! read -r second <gate.stored || ! is_number "$second"; then return 0; fi
+    if [ -d .redkeep-staged ]; then
+        (
+            lock_kept && load_state
+            link_files && use_new_links && record replica '' "$second" with-files || exit
+            : >"$RECORDED/seen" # the store has all that these files have
+            K_ROLE=slave K_ID='' K_OFFSET='' K_SIZES='' K_POSITIONS='' K_LINEAGE='' K_STALE=$second K_CURRENT=$second
+            save_state
+        ) || exit 1
+        rm -rf dump.rdb $AOF_SINGLE $AOF_FOLDER gate.saves gate.resumes
+        echo "unknown $second 0 -" >gate.stale # the files are new, but their writes are not
+        sync . && mv .redkeep-staged .redkeep-taken || exit 1
+    fi
+    for file in .redkeep-taken/*; do
+        if [ -e "$file" ]; then mv "$file" . || exit 1; fi
+    done
+    keep_snapshot
+    STOPPED_CLEANLY=false mend_aof # a stored piece can end within a transaction
+    rm -rf .redkeep-taken gate.stored
+    log "this node has the writes of the backup store up to $(utc '%F %T UTC' "$second")"
+}

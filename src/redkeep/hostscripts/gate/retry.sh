@@ -27,8 +27,8 @@ between_attempts() {
     [ "$since" -gt 3000 ] && [ "$since" -lt $((2 * MONITORED_TIMEOUT - 4000)) ]
 }
 
-# offer_for_election: runs after the start of a replica. The Sentinels might have found no replica to promote while this
-# one started ("no-good-slave"). A replica without keys does not hurry them.
+# offer_for_election: runs when the bar of a replica has ended. The Sentinels might have found no replica to promote
+# meanwhile ("no-good-slave"). A replica without keys does not hurry them.
 offer_for_election() {
     local info loaded_at='' down
     while [ $((SECONDS - ${loaded_at:-$SECONDS})) -lt $((12 * WAIT_PEERS)) ]; do

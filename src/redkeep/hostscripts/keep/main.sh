@@ -72,8 +72,6 @@ fi
 
 #include resume/keep.sh
 
-#include bar/common.sh
-
 # ---------------------------------------------------------------- main
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
@@ -101,7 +99,5 @@ if [ "$OPTION" = --stopping ]; then
     save_at_stop
     skip_last_snapshot
     repeat_refused_stop
-else
-    lift_forgotten_bar "$INFO"
 fi
 exit $status

@@ -80,11 +80,12 @@ read_myself() {
 #   MONITORED_DOWN_FOR milliseconds since a quorum agreed that it is down; empty if it does not
 #   MONITORED_TIMEOUT  failover-timeout; empty if unknown
 #   MONITORED_LIMIT    down-after-milliseconds; empty if unknown
+#   MONITORED_QUORUM, MONITORED_OTHERS   the quorum, and the number of the other Sentinels that it lists; 0 if unknown
 # shellcheck disable=SC2034 # each program uses only some of these variables
 read_sentinel_reply() {
     local line name='' flags='' role='' framing='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     MONITORED_HOST='' MONITORED_PORT='' MONITORED_EPOCH='' MONITORED_RUN_ID='' MONITORED_SILENCE='' MONITORED_LIMIT=''
-    MONITORED_ROLE_AGE='' MONITORED_DOWN_FOR='' MONITORED_TIMEOUT=''
+    MONITORED_ROLE_AGE='' MONITORED_DOWN_FOR='' MONITORED_TIMEOUT='' MONITORED_QUORUM=0 MONITORED_OTHERS=0
     while IFS= read -r line; do # alternating names and values
         [[ ! $line =~ $framing ]] || continue
         if [ -z "$name" ]; then
@@ -96,6 +97,8 @@ read_sentinel_reply() {
             port) MONITORED_PORT=$line ;;
             config-epoch) MONITORED_EPOCH=$line ;;
             runid) MONITORED_RUN_ID=$line ;;
+            quorum) if is_number "$line"; then MONITORED_QUORUM=$line; fi ;;
+            num-other-sentinels) if is_number "$line"; then MONITORED_OTHERS=$line; fi ;;
             flags) flags=$line ;;
             role-reported) role=$line ;;
             last-ok-ping-reply) ! is_number "$line" || MONITORED_SILENCE=$line ;;

@@ -4,7 +4,7 @@
 #
 # Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD, WITH_NEW_SERVICE.
 # Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN, LOGROTATE.
-# Units: FIREWALL_UNIT, KEEP_TIMER. List: STOPPED_TIMERS.
+# Units: FIREWALL_UNIT, KEEP_TIMER. Lists: EVENT_UNITS, STOPPED_TIMERS.
 #include firewall/activate.sh
 set -e
 [ -x "$GATE" ] || exit 126
@@ -22,5 +22,7 @@ if [ "$WITH_SYSTEMD" ]; then
     { systemctl start "$KEEP_TIMER" 2>/dev/null && [ "$(systemctl show -p UnitFileState "$KEEP_TIMER")" = UnitFileState=enabled ]; } ||
         { systemctl daemon-reload; systemctl start "$KEEP_TIMER"; }
 fi
+eval "set -- $EVENT_UNITS"
+if [ $# != 0 ]; then systemctl restart "$@"; fi # a path unit reads its paths only when it starts
 eval "set -- $STOPPED_TIMERS"
 [ $# = 0 ] || systemctl enable -q --now "$@"

@@ -96,3 +96,16 @@ drain() {
     done
     log "gave up waiting for${BEHIND//,/:}"
 }
+
+# await_unbarred: a replica that was far behind is barred (bar/replica.sh). Its gate needs a moment to see that it has caught up.
+await_unbarred() {
+    local until=$((SECONDS + 5))
+    set_targets "$COMPLETE"
+    query_all INFO replication
+    if [[ ${REPLIES[*]} != *slave_priority:0* ]]; then return; fi
+    while [[ ${REPLIES[*]} == *slave_priority:0* ]] && [ "$SECONDS" -lt $until ]; do
+        sleep 0.3
+        query_all INFO replication
+    done
+    sleep 1 # until the other nodes of a Cluster have heard of it
+}

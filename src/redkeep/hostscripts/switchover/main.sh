@@ -156,5 +156,8 @@ if [ -n "${STAYS-}" ]; then stay "$OBSTACLE"; fi
 QUERY_SECONDS=3
 drain
 if field_is role slave "$OWN_INFO"; then finish "switched over"; fi
-if [ -n "$COMPLETE" ] && [ "$MODE" != standalone ]; then "switchover_$MODE" "$COMPLETE"; fi
+if [ -n "$COMPLETE" ] && [ "$MODE" != standalone ]; then
+    await_unbarred
+    "switchover_$MODE" "$COMPLETE"
+fi
 skip_switchover "$OBSTACLE"

@@ -23,7 +23,7 @@ class KeptCopy(Value):
     port: int
     #: the folder on the host
     path: str
-    #: former-primary, replica, damaged or rollback; empty if the record cannot be read
+    #: former-primary, lost-primary, replica, damaged or rollback; empty if the record cannot be read
     reason: str = ""
     #: writes that were acknowledged between these times may be missing
     since: int | None = None
@@ -107,7 +107,7 @@ def with_valid_forks(copies: Sequence[KeptCopy]) -> Iterator[KeptCopy]:
     for copy in copies:
         lost_again = any(
             other.id != copy.id
-            and other.reason != "former-primary"
+            and other.reason not in ("former-primary", "lost-primary")
             and (other.kept is None or other.kept >= (copy.fork_time or copy.since or 0))
             and (other.since or 0) <= (copy.written or 0)
             # The old primary records a rollback itself, if it starts as a primary before it learns of the failover.

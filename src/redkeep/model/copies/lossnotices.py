@@ -34,6 +34,7 @@ _REASONS = {
     "replica": tr("{node} copied the data of a primary that may have had fewer writes"),
     "damaged": tr("{node} had files that were cut off or damaged"),
     "rollback": tr("{node} started as the primary from files that lack its last writes"),
+    "lost-primary": tr("{node} took over from a primary whose host does not answer"),
 }
 
 
@@ -52,8 +53,7 @@ class LossNotice(Value):
 
 def noticed_losses(copies: Iterable[KeptCopy], spec: Spec) -> tuple[KeptCopy, ...]:
     """The ``possible_losses`` that get a notice. A cache may lose keys at any time."""
-    is_cache = spec.persistence == "none" or spec.eviction.startswith("allkeys-")
-    return () if is_cache else possible_losses(copies)
+    return () if spec.is_cache else possible_losses(copies)
 
 
 def loss_notices(copies: Sequence[KeptCopy], *, stored_until: int | None = None) -> list[LossNotice]:

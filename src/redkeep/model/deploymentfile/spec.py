@@ -279,6 +279,10 @@ class Spec(SpecModel):
         return "aof" in self.persistence
 
     @property
+    def is_cache(self) -> bool:
+        return self.eviction.startswith("allkeys-") or self.persistence == "none"
+
+    @property
     def accepted_risks(self) -> tuple[RiskName, ...]:
         return ACCEPTED_BY_TRUE if self.accept_risk is True else self.accept_risk or ()
 

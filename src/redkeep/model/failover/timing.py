@@ -11,6 +11,11 @@ class Timing(Value):
     #: a Sentinel's failover-timeout, which decides how soon a failed failover is tried again
     failover_timeout_ms: int
 
+    @property
+    def loss_limit_s(self) -> int:
+        """The seconds of confirmed writes that a fault may cost without the owner's consent (``rule.py``)."""
+        return self.detection_ms // 1000 + 3
+
 
 #: A Sentinel connects to the primary at most once a second (``sentinelReconnectInstance`` in sentinel.c), also right
 #: after a failover. With 1,000 ms it can call the new primary down before it has connected, and start a second failover.

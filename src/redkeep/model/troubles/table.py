@@ -71,6 +71,21 @@ _WAITING = Alert(
     subject="shard",
     is_local=True,
 )
+STALE_COPY = Alert(
+    "stale-copy",
+    "0 b:6379 1772331240 1772331540",
+    values.stale_copy,
+    lambda shards: tr("The wait of {shards} for your decision has ended", shards=shards),
+    subject="shard",
+    is_local=True,
+)
+_ONE_COPY = Alert(
+    "one-copy",
+    "0 a:6379",
+    lambda _, node: tr("new writes have only one copy, on {node}", node=node),
+    lambda shards: tr("The writes to {shards} have a second copy again", shards=shards),
+    subject="shard",
+)
 _NO_FAILOVER = Alert(
     "no-failover",
     "0 a:6379 barred",
@@ -128,7 +143,16 @@ _BACKUP_OVERDUE = Alert(
     noticed_within_s=1200,
 )
 #: In a message, these come first. The other alerts follow in the order of the table.
-LEADING_ALERTS = (NO_WRITES, _WAITING, PROXY_FAILS, FAILOVER, NODE_DOWN, MISSING_WRITES)
+LEADING_ALERTS = (
+    NO_WRITES,
+    STALE_COPY,
+    _WAITING,
+    PROXY_FAILS,
+    FAILOVER,
+    NODE_DOWN,
+    _ONE_COPY,
+    MISSING_WRITES,
+)
 
 # ---------------------------------------------------------------- why a kind has no alert
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 
 from redkeep.messages import tr
+from redkeep.model.advice import Run
 from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.copies.lossnotices import cause
+from redkeep.model.copies.stale import Stale
 from redkeep.model.typed.sizes import human
 from redkeep.model.updates.series import SeriesChange
 
@@ -66,6 +68,15 @@ def waiting(_: str, absent: str, end: str, best: str, written: str, *doubt: str)
     if doubt:
         text += tr(". Redkeep cannot tell whether {other} has newer data than that", other=copy(*doubt))
     return text
+
+
+def stale_copy(_: str, node: str, since: str, until: str) -> str:
+    fact = Stale(int(since), int(until)).text(node)
+    return tr(
+        "{fact}, so it is not elected. Start the primary's host, or give those writes up: {promote}",
+        fact=fact,
+        promote=Run("promote", node).conditional,
+    )
 
 
 def out_of_sync(node: str, state: str) -> str:

@@ -1,4 +1,4 @@
-"""Restarted servers wait for one that might return with newer data. See ``hostscripts/bar/``."""
+"""Replicas that may not be elected wait for a server that might return with newer data. See ``hostscripts/bar/``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from redkeep.messages.lists import listed
 from redkeep.model.copies.comparison import compare
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
-from redkeep.planning.copies.bestcopy import best_replica, copy_of, replicas_with_data
+from redkeep.planning.copies.bestcopy import best_replica, copy_of, replicas_with_data, stale_note
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.failover.quorum import epoch_of
 
@@ -69,34 +69,47 @@ def current_wait(desired: Desired, observed: Observed) -> Wait | None:
     """Returns the wait, if it is the reason why no server is the primary."""
     entries = desired.sentinel_entries(observed.nodes).values()
     running = desired.answering_servers(observed)
-    if not (entries and running) or any(
-        view.role == "primary" or view.link_up or not view.is_barred_since_start for _, view in running
-    ):
+    if not (entries and running and all(_is_waiting(observed, node) for node, _ in running)):
         return None
     primary = desired.at(max(entries, key=epoch_of).address)
     if primary is None:
         return None
     if (view := observed.views.get(primary.name)) is None:
         text = tr(
-            "{primary} might return with newer data, so the restarted replicas stay out of elections for at most "
-            "five minutes",
+            "the primary {primary} does not answer, {why}",
             primary=primary.name,
+            why=why_not_elected(desired, observed, primary),
         )
-        return Wait(primary, False, text + time_left(desired, observed, primary))
+        return Wait(primary, False, text)
     absent = {node.host: None for node in desired.nodes if node.name not in observed.views}
     if not absent or view.info.get("loading") == "1":
         return None  # it is about to take its role back
     text = tr(
-        "{primary} was the last primary, and waits at most five minutes for {hosts}, where a replica might have been "
-        "promoted",
+        "{primary} was the last primary, and waits for {hosts}, where a replica might have been promoted",
         primary=primary.name,
         hosts=listed(absent),
     )
     return Wait(primary, True, text + time_left(desired, observed, primary))
 
 
+def _is_waiting(observed: Observed, node: DesiredNode) -> bool:
+    view, stale = observed.views[node.name], stale_note(observed, node)
+    if stale:  # a link that was cut counts as up for a minute
+        return view.is_barred_by_host and not stale.primary_runs
+    return view.role == "replica" and view.is_barred_by_host and not view.link_up
+
+
+def why_not_elected(desired: Desired, observed: Observed, primary: DesiredNode) -> str:
+    """Returns the words that follow "the primary does not answer"."""
+    best = best_replica(desired, observed, primary)
+    if best and (stale := stale_note(observed, best)):
+        return tr("and no replica is elected without you: {stale}", stale=stale.text(best.name))
+    text = tr("but might return with newer data, so its replicas stay out of elections")
+    return text + time_left(desired, observed, primary)
+
+
 def time_left(desired: Desired, observed: Observed, primary: DesiredNode) -> str:
-    """Returns the words that follow "five minutes". Empty while the time is not running."""
+    """Returns the words that follow the description of a wait. Empty unless it ends by itself."""
     seconds = _seconds_left(desired, observed, primary.shard)
     return tr(" ({seconds} s left)", seconds=seconds) if seconds else ""
 
@@ -109,6 +122,4 @@ def _seconds_left(desired: Desired, observed: Observed, shard: int) -> int:
 def is_needlessly_barred(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
     """Whether this server waits, although the operator has given up all that it could wait for."""
     absent = (n for n in desired.all_servers if n.name not in observed.views)
-    return observed.views[node.name].is_barred_since_start and all(
-        n.host in desired.lost_hosts for n in absent
-    )
+    return observed.views[node.name].is_barred_by_host and all(n.host in desired.lost_hosts for n in absent)

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from redkeep.messages import joined, tr
 from redkeep.model.copies.comparison import Copy, best_of, compare, was_never_linked
+from redkeep.model.copies.stale import Stale
 from redkeep.model.copies.texts import ages, cannot_tell
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
@@ -27,6 +28,8 @@ def complete_until(observed: Observed, replica: DesiredNode) -> int | None:
     view, facts = observed.views.get(replica.name), observed.facts.get(replica.host)
     if view is None or facts is None:
         return None
+    if (stale := stale_note(observed, replica)) and stale.since and not was_never_linked(view.info):
+        return stale.since - 1  # its host has compared the offsets every second
     if view.copy.complete_age is not None and view.copy.clock:
         return view.copy.clock - view.copy.complete_age
     heard = facts.heard.get(replica.paths.name)
@@ -62,6 +65,15 @@ def newer_replica(desired: Desired, observed: Observed, node: DesiredNode) -> De
     """Returns the best of the replicas that are proved to have newer data than this server."""
     own, others = copy_of(observed, node), replicas_with_data(desired, observed, node.shard)
     return best_copy(observed, (n for n in others if compare(copy_of(observed, n), own) == "newer"))
+
+
+def stale_note(observed: Observed, replica: DesiredNode) -> Stale | None:
+    """Returns the writes that this replica may lack, if its host keeps it out of elections for that reason."""
+    view, facts = observed.views.get(replica.name), observed.facts.get(replica.host)
+    note = facts.stale.get(replica.paths.name) if facts else None
+    if note and view and view.role == "replica" and (view.is_barred_by_host or was_never_linked(view.info)):
+        return note
+    return None
 
 
 def data_age(observed: Observed, replica: DesiredNode) -> str:

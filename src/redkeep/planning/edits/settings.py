@@ -14,7 +14,7 @@ from redkeep.model.engine.versions import immutable_settings
 from redkeep.model.topology import BAR, NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.managedconf import SavedSettings
-from redkeep.planning.hostfiles.redisconf import same_value
+from redkeep.planning.hostfiles.redisconf import AGE_LIMIT, same_value
 
 #: The settings that ``persistence`` decides.
 PERSISTENCE = ("appendonly", "save")
@@ -40,8 +40,17 @@ def differing_settings(node: DesiredNode, view: NodeView) -> tuple[list[str], li
     return [k for k in changed if k not in immutable], [k for k in changed if k in immutable]
 
 
+def is_set_by_host(name: str, view: NodeView) -> bool:
+    """Whether the server's host has changed this setting for the time being, by ``model/failover/rule.py``."""
+    if name == AGE_LIMIT:
+        return view.role == "replica" and view.config.get(name) == "0"
+    if name in ("min-replicas-to-write", "min-replicas-max-lag"):
+        return view.refuses_without_majority
+    return name in BAR and view.is_barred_by_host
+
+
 def _is_compared(name: str, view: NodeView) -> bool:
-    if name in BAR and view.is_barred_since_start:
+    if is_set_by_host(name, view):
         return False
     # In a Cluster, some versions report one database whatever their file says.
     return name in view.config and not (name == "databases" and view.cluster and view.config[name] == "1")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr, trn
-from redkeep.messages.lists import listed
+from redkeep.messages.lists import either, listed
 from redkeep.model.advice import Run
 from redkeep.model.copies.comparison import was_never_linked
 from redkeep.model.datafiles.loadfailure import LoadFailure
@@ -18,8 +18,8 @@ from redkeep.model.failover.remedy import Remedy
 from redkeep.model.health import Advice
 from redkeep.model.state.lockholder import LockHolder
 from redkeep.model.topology import Address, NodeView, Observed
-from redkeep.planning.copies.awaiting import Wait, current_wait, time_left
-from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt, newer_replica
+from redkeep.planning.copies.awaiting import Wait, current_wait, why_not_elected
+from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt, newer_replica, stale_note
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.failover.quorum import decides_alone, votes
 from redkeep.planning.failover.switchover import is_primary
@@ -29,10 +29,17 @@ from redkeep.planning.placement.assignment import majority
 
 #: A primary runs if its replica has heard from it within these seconds. Redkeep has waited longer for its host.
 _HEARD_S = 8
+COST_OF_RESUMING = tr(
+    "if another server was promoted meanwhile, the writes that it has confirmed are dropped"
+)
+USE_WITHOUT_MAJORITY = tr("To use it without them")
+COST_WITHOUT_MAJORITY = tr(
+    "if the other hosts still run, they keep a second primary, and its writes are dropped later"
+)
 
 
 def waits_in_cluster(view: NodeView) -> bool:
-    """Whether this replica stays out of elections only until its gate ends the wait (``hostscripts/bar/cluster.sh``)."""
+    """Whether this replica has restarted, so that only its gate can let it be elected (``hostscripts/bar/``)."""
     may_be_elected = view.cluster is not None and "nofailover" not in view.cluster.me.flags
     return may_be_elected and was_never_linked(view.info) and view.keys > 0
 
@@ -49,7 +56,10 @@ def promotion_cost(desired: Desired, observed: Observed, replica: DesiredNode, p
         until=data_age(observed, replica),
         primary=primary,
     )
-    return joined(". ", filter(None, [cost, doubt(desired, observed, replica)]))
+    stale = stale_note(observed, replica)
+    return joined(
+        ". ", filter(None, [stale and stale.text(replica.name), cost, doubt(desired, observed, replica)])
+    )
 
 
 def lacks_majority(desired: Desired, observed: Observed) -> bool:
@@ -68,9 +78,12 @@ def lacks_majority(desired: Desired, observed: Observed) -> bool:
 
 
 def unconfirmed_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
-    """Returns the running primary that the proxies do not use, because the hosts of most Sentinels are off."""
+    """Returns the running primary that refuses writes, or that the proxies do not use, for lack of a majority."""
     reachable = sum(node.host in observed.facts for node in desired.sentinels)
-    if not desired.spec.endpoint or reachable >= desired.spec.quorum or not lacks_majority(desired, observed):
+    is_unused = desired.spec.endpoint or any(
+        view.refuses_without_majority for view in observed.views.values()
+    )
+    if not is_unused or reachable >= desired.spec.quorum or not lacks_majority(desired, observed):
         return None
     entries = desired.sentinel_entries(observed.nodes).values()
     named = desired.at(max(entries, key=lambda entry: entry.config_epoch).address)
@@ -143,6 +156,28 @@ def _formerly_at(desired: Desired, observed: Observed, address: Address | None) 
 
 def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:
     """Yields each primary that is down and that ``redkeep promote`` can replace."""
+    if former := waiting_primary(desired, observed):
+        fact = tr(
+            "{node} was the primary, and does not start until it learns whether {others} has replaced it",
+            node=former.name,
+            others=either(silent_copies(desired, observed, former)),
+        )
+        action, form = tr("start it as the primary"), tr("{cost}. To accept that, and {action}")
+        command, known = Run("promote", former.name), replaced_by(observed, former)
+        if known:  # starting that server's host loses nothing
+            command = command.conditional
+        yield former, Remedy(fact, Advice(action, command, known or COST_OF_RESUMING, form))
+        return
+    primary = unconfirmed_primary(desired, observed)
+    if primary and observed.views[primary.name].refuses_without_majority:
+        fact = tr(
+            "the primary {primary} refuses writes, because most Sentinels do not answer", primary=primary.name
+        )
+        yield (
+            primary,
+            Remedy(fact, Advice(USE_WITHOUT_MAJORITY, Run("promote", primary.name), COST_WITHOUT_MAJORITY)),
+        )
+        return
     if wait := wait_to_end(desired, observed):
         best = best_replica(desired, observed, wait.primary)
         if wait.has_returned:
@@ -161,7 +196,9 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             primary = failed_primary(desired, observed, replica)
         except RefusedError:
             continue
-        view = observed.views[replica.name]
+        view, stale = observed.views[replica.name], stale_note(observed, replica)
+        if stale and stale.primary_runs:
+            continue
         if view.link_up and (primary.host in observed.facts or (view.cluster and not view.cluster.down)):
             continue  # the primary runs, and only Redkeep gets no answer
         if view.link_up and number(view.info.get("master_last_io_seconds_ago"), _HEARD_S) < _HEARD_S:
@@ -175,12 +212,9 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             automatic = tr("and too few hosts are left for a vote on its successor")
         elif not view.cluster:
             automatic = tr("and without Sentinels no replica is promoted automatically")
-        elif waits_in_cluster(view):
-            action = tr("end the wait for {primary} (five minutes at most)", primary=primary.name)
-            automatic = tr(
-                "but might return with newer data, so the restarted replica stays out of elections for at most "
-                "five minutes"
-            ) + time_left(desired, observed, primary)
+        elif waits_in_cluster(view) or stale:
+            action = tr("end the wait for {primary}", primary=primary.name)
+            automatic = why_not_elected(desired, observed, primary)
         else:
             automatic = tr("and the Cluster has not promoted a replica yet")
         fact = tr(
@@ -193,6 +227,34 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             tr("{cost}. To accept that, and {action}"),
         )
         yield primary, Remedy(fact, Advice(action, Run("promote", replica.name), cost, form))
+
+
+def waiting_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
+    """Returns the former primary that waits at its gate for servers that might have replaced it."""
+    if any(is_primary(observed, node) for node in desired.all_servers):
+        return None
+    for node in desired.servers:
+        facts = observed.facts.get(node.host)
+        is_waiting = facts and node.paths.name in facts.awaiting_promotion and node.name not in observed.views
+        if (
+            is_waiting
+            and facts
+            and facts.services.get(node.paths.unit) != "inactive"
+            and silent_copies(desired, observed, node)
+        ):
+            return node
+    return None
+
+
+def replaced_by(observed: Observed, former: DesiredNode) -> str:
+    """Says what a start of the former primary costs, if this computer has promoted another server. Else it is empty."""
+    if observed.promoted in ("", former.name):
+        return ""
+    return tr(
+        "{old} was replaced by {new}, which does not answer. The writes that {new} has confirmed would be dropped",
+        old=former.name,
+        new=observed.promoted,
+    )
 
 
 def wait_to_end(desired: Desired, observed: Observed) -> Wait | None:
@@ -238,7 +300,7 @@ def outage_after_promotion(desired: Desired, observed: Observed, replica: Desire
     if down and not is_for_all:
         return tr("other shards need a promotion too")
     others = sum(n != replica and n.name in observed.views for n in _shard(desired, replica))
-    if number(view.config.get("min-replicas-to-write")) > others:
+    if number(view.config.get("min-replicas-to-write")) > others and not view.refuses_without_majority:
         return tr("writes still fail: min-replicas-to-write needs more replicas")
     return ""
 

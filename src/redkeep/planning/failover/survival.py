@@ -21,10 +21,12 @@ from redkeep.messages import tr, trn
 from redkeep.messages.lists import either
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.failover.rule import may_confirm
 from redkeep.model.failover.survival import LOSS_TEXTS, LossKind, Survival, named_losses
 from redkeep.model.grouping import by_key
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
+from redkeep.planning.hostfiles.events import is_watched
 from redkeep.planning.placement.assignment import PlacedNode, Placement, majority, place
 
 #: Above this number of hosts, pairs of hosts are summarized in one line per outcome.
@@ -102,6 +104,7 @@ class _LossModel:
 
     def __init__(self, spec: Spec, placement: Placement, roles: Mapping[str, Role] | None) -> None:
         self.mode, self.has_endpoint = spec.mode, bool(spec.endpoint)
+        self.is_exempt = not is_watched(spec)
         self.roles = {n.name: n.initial_role for n in placement.nodes} if roles is None else roles
         self.shards = {shard[0].shard: shard for shard in placement.shards}
         self.voter_count = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
@@ -186,6 +189,20 @@ class _LossModel:
         if self.has_endpoint and not has_majority:  # see ``_choice`` in hostfiles/haproxy.py
             return False, tr(
                 "{votes}, and the endpoint needs {needed}; no writes through it {until_back}",
+                votes=votes,
+                needed=needed,
+                until_back=until_back,
+            )
+        has_all_replicas = all(len(s.replicas) == len(self.shards[s.number]) - 1 for s in shards)
+        confirms = may_confirm(
+            is_cache=self.is_exempt,
+            has_all_replicas=has_all_replicas,
+            has_majority=has_majority,
+            is_replaced=False,
+        )
+        if voters_left and not confirms:
+            return False, tr(
+                "{votes}, and the primary needs {needed} to confirm writes; no writes {until_back}",
                 votes=votes,
                 needed=needed,
                 until_back=until_back,

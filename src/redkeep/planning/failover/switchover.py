@@ -287,7 +287,7 @@ def setting_against_promotion(desired: Desired, replica: NodeView, *, named: boo
 
     ``named`` is true if the user asked for this replica. Sentinels respect ``replica-priority 0`` even then.
     """
-    if replica.is_barred_since_start and replica.link_up:  # its gate is about to end that
+    if replica.is_barred_by_host and replica.link_up:  # its gate is about to end that
         return ""
     priority = replica.config.get("replica-priority") or replica.info.get("slave_priority")
     if priority == "0" and (desired.spec.mode == "sentinel" or not named):
@@ -391,6 +391,8 @@ def primary_hints(
     """Returns hints about a primary that is missing or waits to start, interrupted switchovers, and uneven primaries."""
     for node in desired.all_servers:
         facts = observed.facts.get(node.host)
+        if facts and node.paths.name in facts.awaiting_promotion:
+            return ()  # ``promotions`` in recovery.py reports it
         if facts and node.paths.name in facts.awaiting_majority:
             unreachable = [host for host in observed.hosts if host not in observed.facts]
             options = for_each("--lost", unreachable)

@@ -82,6 +82,13 @@ def _with_second_primary(condition: Condition, desired: Desired, observed: Obser
     old = next((node for node in desired.servers if node != new and is_primary(observed, node)), None)
     if not (old and new and is_primary(observed, new)):
         return condition
+    if observed.views[old.name].refuses_without_majority:
+        fact = tr(
+            "the Sentinels have promoted {new}. {old} refuses writes, and becomes a replica when the link is back",
+            old=old.name,
+            new=new.name,
+        )
+        return replace(condition, fact=fact, advice=())
     fact = tr(
         "{old} still accepts writes, but the Sentinels have promoted {new}. When the link is back, those writes are "
         "only in a kept copy",

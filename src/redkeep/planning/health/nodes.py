@@ -216,7 +216,9 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
         yield Condition("failover", name, "unknown", "no-writes", tr("no primary answers"), (for_the_fix(),))
     for primary, replicas in linked.items():
         if not replicas:
-            fact = tr("no replica is ready to replace {primary}", primary=primary)
+            fact = tr(
+                "no replica is ready to replace {primary}, so new writes have one copy", primary=primary
+            )
             yield Condition("failover", name, doubt, "no-failover", fact, (for_the_fix(),))
         elif all(_is_barred(observed.views[n.name]) for n in replicas):
             yield _barred_condition(desired, name, primary, replicas[0].name)
@@ -249,9 +251,11 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
 
 def _is_barred(replica: NodeView) -> bool:
     """Whether a setting keeps this replica from being promoted. A Cluster ignores ``replica-priority``."""
+    if replica.is_barred_by_host:
+        return False
     if replica.cluster:
         return replica.config.get(_NO_FAILOVER) == "yes"
-    return replica.config.get("replica-priority") == "0" and not replica.is_barred_since_start
+    return replica.config.get("replica-priority") == "0"
 
 
 def _barred_condition(desired: Desired, name: str, primary: str, replica: str) -> Condition:

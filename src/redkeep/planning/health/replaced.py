@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from redkeep.messages import tr
 from redkeep.model.advice import Run
+from redkeep.model.failover.rule import may_resume
 from redkeep.model.health import (
     Advice,
     Condition,
@@ -33,7 +34,12 @@ def replacement(desired: Desired, observed: Observed) -> Condition | None:
         advice = Advice(tr("Keep applications away from it, and start {new}", new=observed.promoted))
         return Condition("writes", name, "no", "primary-replaced", fact, (advice,), by_hand=True)
     absent = [node.name for node in desired.servers if node.host not in observed.facts]
-    if desired.spec.mode == "standalone" and absent and not confirmed_primaries(desired, observed):
+    is_certain = may_resume(
+        is_cache=False,  # it runs, but its owner is told
+        misses_a_peer=desired.spec.mode == "standalone" and bool(absent),
+        has_witness=bool(confirmed_primaries(desired, observed)),
+    )
+    if not is_certain:
         fact = tr("it cannot be known whether {primary} is still the primary", primary=primary.name)
         action = tr(
             "If one of {others} was promoted, that server has newer data: then start it, and do not declare its host lost",

@@ -63,6 +63,9 @@ def write_conditions(
 
 def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, Advice]:
     """Returns the fact and the advice for a primary that answers NOREPLICAS. The fact is empty without figures."""
+    if view.refuses_without_majority:
+        fact = tr("{name} refuses writes, because the other hosts can replace it, or have done so", name=name)
+        return fact, for_the_fix()
     needed, good = view.config.get(_MIN_REPLICAS, ""), view.info.get("min_slaves_good_slaves")
     if not (needed.isdecimal() and good):
         return "", for_the_fix()

@@ -54,6 +54,7 @@ def alerts_settings(settings: LookSettings, host: str) -> str:
             "NAME": spec.name,
             "ID": settings.deployment_id,
             "MODE": spec.mode,
+            "CACHE": "yes" if spec.is_cache else "",
             "HOST": host,
             "NODES": " ".join(_node_word(settings, node, host) for node in nodes),
             "PROBE_KEYS": _probe_keys() if spec.mode == "cluster" else "",

@@ -56,6 +56,11 @@ class GateSettings(Value):
     own_addresses: tuple[str, ...] = ()
     #: Whether a primary without replicas relies on its append-only file alone when it stops (``resume/keep.sh``).
     short_stop: bool = False
+    #: For ``bar/rule.sh``: the seconds of writes that an elected copy may lack, and whether the deployment is exempt.
+    limit_seconds: int = 8
+    is_cache: bool = False
+    #: Whether the host applies that rule to running servers too (``events.py``).
+    is_watched: bool = False
 
 
 def gate_env(settings: GateSettings) -> str:
@@ -81,7 +86,12 @@ def gate_env(settings: GateSettings) -> str:
         "APPENDFSYNC": settings.appendfsync,
         "WAIT_PEERS": settings.wait_peers_seconds,
         "QUERY_SECONDS": settings.query_seconds,
+        "LOSS_LIMIT": settings.limit_seconds,
     }
+    if settings.is_cache:
+        values["CACHE"] = "yes"
+    if settings.is_watched:
+        values["WATCHED"] = "yes"
     if settings.short_stop:
         values["SHORT_STOP"] = "yes"
     if settings.admin_password and (settings.peers or settings.short_stop):

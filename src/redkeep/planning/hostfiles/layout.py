@@ -112,6 +112,14 @@ class Layout(Value):
     switchover = _Path("{base}/bin/switchover")
     crashed = _Path("{base}/bin/crashed")
     keep = _Path("{base}/bin/keep")
+    events_script = _Path("{base}/bin/events")
+    notify_script = _Path("{base}/bin/notify")
+    events_path = _Path("redkeep-{name}-events.path")
+    events_timer = _Path("redkeep-{name}-events.timer")
+    events_service = _Path("redkeep-{name}-events.service")
+    events_path_file = _Path("/etc/systemd/system/redkeep-{name}-events.path")
+    events_timer_file = _Path("/etc/systemd/system/redkeep-{name}-events.timer")
+    events_service_file = _Path("/etc/systemd/system/redkeep-{name}-events.service")
     keep_timed_out = _Path("{base}/keep-timed-out")
     keep_timer = _Path("redkeep-{name}-keep.timer")
     keep_timer_file = _Path("/etc/systemd/system/redkeep-{name}-keep.timer")
@@ -215,6 +223,7 @@ class Layout(Value):
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.keep, self.keep_timer_file, self.keep_service_file),
+            *(self.events_script, self.notify_script, *self.event_unit_files),
             *(self.alerts_script, self.alerts_settings, self.alerts_service_file),
             *(self.window_script, self.window_settings, self.window_timer_file, self.window_service_file),
             *(self.sysctl, self.tmpfiles, self.needrestart, self.backup_section),
@@ -222,6 +231,10 @@ class Layout(Value):
             *(path for each in RepositoryPaths.all() for path in each.files),
             *self.filter_files,
         )
+
+    @property
+    def event_unit_files(self) -> tuple[str, ...]:
+        return self.events_path_file, self.events_timer_file, self.events_service_file
 
     @property
     def filter_files(self) -> tuple[str, ...]:

@@ -26,6 +26,7 @@ from redkeep.model.network.tlsstage import (
 from redkeep.model.topology import BUS_OFFSET
 from redkeep.model.typed.sizes import parse_size
 from redkeep.model.values import Value
+from redkeep.planning.hostfiles.events import is_watched
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.quoting import quote
 
@@ -52,6 +53,7 @@ CREATION_SETTINGS = {
 #: A large Cluster needs a longer node timeout during creation, because all nodes ping each other twice per timeout.
 CREATION_TIMEOUT_MS_PER_NODE = 30
 
+AGE_LIMIT = "cluster-replica-validity-factor"
 _BUFFER_LIMIT = "client-output-buffer-limit"
 
 #: Never shown in a plan, a journal or an error.
@@ -137,6 +139,10 @@ def server_settings(
         settings |= _tls_settings(network.number + TLS_OFFSET, layout) | {"port": str(network.number)}
     if network.tls or network.stage:
         settings["tls-replication"] = "yes" if network.tls else "no"
+    if is_watched(spec):
+        settings["repl-ping-replica-period"] = (
+            "1"  # so that a silent link is a broken one, and not an idle one
+        )
     if spec.mode == "cluster":
         settings |= _cluster_settings(spec, network, engine)
     settings |= spec.settings
@@ -189,6 +195,10 @@ def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[
         "cluster-require-full-coverage": "no",
         "cluster-announce-ip": network.announce,
     }
+    if is_watched(spec):
+        # The engine then elects a replica only in the first two node timeouts of a silence, which is shorter than the
+        # limit allows. After that, the replica's host decides (hostscripts/bar/cluster.sh).
+        settings[AGE_LIMIT] = "1"
     if network.tls or network.stage:
         settings["tls-cluster"] = "yes" if network.tls else "no"
         # The bus would resume a session of the client port, and so admit a client that has shown no certificate.
@@ -243,6 +253,8 @@ def sentinel_file(
         f"sentinel monitor {spec.name} {host} {port} {FROZEN_QUORUM if frozen else spec.quorum}",
         *(f"sentinel {k} {spec.name} {v}" for k, v in sentinel_settings(spec).items() if k != "quorum"),
     ]
+    if not (frozen or spec.is_local):
+        lines.append(f"sentinel notification-script {spec.name} {quote(layout.notify_script)}")
     if frozen:
         harmless = ("INFO PING", "SUBSCRIBE PING", "PUBLISH INFO")
         lines += [f"sentinel rename-command {spec.name} {pair}" for pair in harmless]

@@ -33,7 +33,7 @@ def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequen
 
 
 def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the systemd units for backups, alerts, updates, kept copies and outdated servers.
+    """Returns a script that removes the units for backups, alerts, updates, events, kept copies and outdated servers.
 
     The hold of the package's series goes with them, because only Redkeep would move it.
     """
@@ -42,12 +42,13 @@ def remove_timers_script(layout: Layout) -> str:
         f"systemctl disable -q --now {units}.timer 2>/dev/null; "
         f"systemctl disable -q --now {units}-writes.timer 2>/dev/null; "
         f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
+        f"systemctl stop {layout.events_path} {layout.events_timer} {layout.events_service} 2>/dev/null; "
         f"{remove_window_script(layout)}; "
         f"{remove_alerts_script(layout, systemd=True)}; "
         f"systemctl disable -q --now {layout.outdated_unit} 2>/dev/null; "
         f"rm -rf {layout.outdated} {layout.outdated_script} /etc/systemd/system/{layout.outdated_unit} "
         f"{layout.base}/window {layout.http_proxy} {layout.keep_timer_file} {layout.keep_service_file} "
-        f"{layout.series_hold} {layout.series_record} "
+        f"{layout.series_hold} {layout.series_record} {' '.join(layout.event_unit_files)} "
         f"/etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
     )
 

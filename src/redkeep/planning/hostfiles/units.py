@@ -147,6 +147,8 @@ def node_unit(
         later_hooks += f"ExecStop=-{as_root} {layout.keep} --stopping {paths.folder}\n"
         later_hooks += f"ExecStopPost=-{as_root} {ask}{layout.crashed} {paths.folder}\n"
         later_hooks += f"ExecStopPost=-{as_root} {layout.keep} {paths.folder}\n"
+    else:  # without a Sentinel, its host gets no events
+        later_hooks = f"ExecStopPost=-{LAUNCHER} {layout.notify_script}\n"
     start_limit = "" if system.is_old else "StartLimitIntervalSec=0\n"
     if paths.sentinel:
         system = replace(system, data_folders=())
@@ -234,14 +236,18 @@ def trial_sandbox(user: str, program: str) -> list[str]:
 
 
 def keep_units(
-    layout: Layout, system: HostSystem = CURRENT_SYSTEM, *, alerts: bool = False
+    layout: Layout, system: HostSystem = CURRENT_SYSTEM, *, alerts: bool = False, events: bool = False
 ) -> dict[str, str]:
-    """Returns path -> text of the timer and the services that run ``hostscripts/keep`` and ``alerts`` every minute."""
+    """Returns path -> text of the timer and the services that run ``hostscripts/keep`` and ``alerts`` every minute.
+
+    With ``events``, they also start the units of ``events.py``: at a boot, and again if one has stopped.
+    """
+    event_units = f"Wants={layout.events_path} {layout.events_timer}\n" if events else ""
     timer = f"""\
 # Written by Redkeep.
 [Unit]
 Description=Kept copies of {layout.name} (Redkeep)
-
+{event_units}
 [Timer]
 {system.schedule(1, 30)}
 AccuracySec=5
@@ -257,7 +263,7 @@ WantedBy=timers.target
 # Written by Redkeep.
 [Unit]
 Description=Kept copies of {layout.name} (Redkeep)
-{system.scheduled_if_exists(layout.keep)}{wants}
+{system.scheduled_if_exists(layout.keep)}{wants}{event_units}
 [Service]
 Type=oneshot
 ExecStart={LAUNCHER} {layout.keep}

@@ -227,7 +227,7 @@ def _next_sentinel_host(spec: Spec, servers: list[PlacedNode], sentinels: list[P
     """Spreads the Sentinels over hosts and zones, and prefers witnesses, then other hosts without a server.
 
     A Sentinel on the primary's host fails together with the primary. With two zones, the zone without the primary
-    gets the majority. If one zone fails, either the primary or enough Sentinels for a failover survive.
+    gets the majority. If the primary's zone fails, enough Sentinels for a failover survive.
     """
     zones = spec.zones
     primaries = [node for node in servers if node.initial_role == "primary"]

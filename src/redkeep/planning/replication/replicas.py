@@ -274,6 +274,10 @@ def monitoring_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if names := sorted(k for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))):
             changes = ", ".join(f"{k} {entry.settings.get(k)} -> {wanted[k]}" for k in names)
             yield node.step("monitor", "set-sentinel", changes, settings=tuple(names))
+        script = desired.hosts[node.host].layout.notify_script
+        if not desired.spec.is_local and entry.settings.get("notification-script") != script:
+            why = tr("restart it, so that it tells its host when a node stops answering")
+            yield node.step("reset", "set-sentinel-script", why, harmless=True)
 
 
 def _refusing_without_cause(desired: Desired, observed: Observed, entry: SentinelEntry) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from redkeep.model.topology import Address, SentinelEntry
+from redkeep.planning.hostfiles.quoting import quote
 
 
 class FileEdit(NamedTuple):
@@ -14,6 +15,12 @@ class FileEdit(NamedTuple):
     #: commands for sed -E
     commands: tuple[str, ...]
     appended: str
+
+
+def script_edit(name: str, script: str) -> FileEdit:
+    """Gives the Sentinel this notification script, or none. No command may change it (``deny-scripts-reconfig``)."""
+    line = f"sentinel notification-script {name} {quote(script)}\n" if script else ""
+    return FileEdit(("/^sentinel notification-script /d",), line)
 
 
 def known_nodes(

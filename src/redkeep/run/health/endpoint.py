@@ -18,7 +18,11 @@ from redkeep.observe.healthprobes import try_write
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredProxy
 from redkeep.planning.endpoint.proxies import moved_gateway, reachable_proxies, update_reason
-from redkeep.planning.failover.recovery import unconfirmed_primary
+from redkeep.planning.failover.recovery import (
+    COST_WITHOUT_MAJORITY,
+    USE_WITHOUT_MAJORITY,
+    unconfirmed_primary,
+)
 from redkeep.planning.failover.switchover import is_primary
 from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.migrate.facts import OldView
@@ -56,10 +60,7 @@ async def proxy_conditions(deployment: Session, state: State) -> list[Condition]
         *(write_problem(deployment, state, observed, proxy, view) for proxy, view in proxies)
     )
     if (conditions or any(problems)) and (primary := unconfirmed_primary(desired, observed)):
-        cost = tr(
-            "if the other hosts still run, they keep a second primary, and its writes are dropped later"
-        )
-        advice = Advice(tr("To use it without them"), Run("promote", primary.name), cost)
+        advice = Advice(USE_WITHOUT_MAJORITY, Run("promote", primary.name), COST_WITHOUT_MAJORITY)
         fact = tr(
             "the proxies do not use the primary {primary}, because most Sentinels do not answer",
             primary=primary.name,

@@ -66,6 +66,7 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "save-role": roles.save_role,
     "monitor": sentinels.monitor,
     "set-sentinel": sentinels.set_sentinel,
+    "set-sentinel-script": sentinels.set_sentinel_script,
     "watch-again": sentinels.watch_again,
     "announce": sentinels.announce,
     "set-sentinel-password": sentinels.set_sentinel_password,

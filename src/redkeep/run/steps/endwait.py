@@ -1,4 +1,4 @@
-"""Ends the wait of restarted servers for one with newer data (``planning/copies/awaiting.py``)."""
+"""Ends the wait of barred replicas for one with newer data (``planning/copies/awaiting.py``)."""
 
 from __future__ import annotations
 
@@ -10,26 +10,35 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
+from redkeep.run.steps.failover.switchover import repoint_replicas
+from redkeep.run.steps.replication.sentinels import point_sentinels_to
 from redkeep.run.waiting import wait_or_fail
 
 #: Seconds for an election, or for the Sentinels to read a server's role, which they do every 10 s.
 _SPREAD_SECONDS = 30
 
 
-async def admit_alone(context: Context, node: DesiredNode, *, is_named: bool) -> None:
-    """The last primary, which the Sentinels name, takes its role back. Any other server becomes the only electable one."""
+async def make_primary(context: Context, node: DesiredNode) -> None:
+    """No election can succeed meanwhile, because all replicas are barred. The Sentinels would elect none of them either
+    after a long loss of its link, so they are told the result.
+    """
+    desired = context.desired
+    entries = desired.sentinel_entries(context.observed.nodes).values()
+    # The Sentinels first: if they still named the old primary, they would undo the promotion, with its writes.
+    if any(desired.at(entry.address) != node for entry in entries):
+        await point_sentinels_to(context, node, reset=False)
     client = await context.fleet.client(node)
-    if is_named:  # no election can succeed meanwhile, because all replicas are barred
-        await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
+    await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     # The same steps as ``lift_bar`` in hostscripts/bar/common.sh.
     await client.call("CONFIG", "SET", "replica-priority", node.settings.get("replica-priority", "100"))
     await client.call("CONFIG", "SET", "cluster-replica-no-failover", "no")
     await client.call("CONFIG", "REWRITE")
+    await repoint_replicas(context, node, [n for n, _ in desired.answering_servers(context.observed)])
 
 
 async def end_wait(context: Context, step: Step) -> None:
     node, timing = context.desired.node(step.node), context.spec.timing
-    await admit_alone(context, node, is_named=step.args["primary"] == node.name)
+    await make_primary(context, node)
     await wait_or_fail(
         tr("{node} to become the primary", node=node.name),
         partial(_has_primary, context),

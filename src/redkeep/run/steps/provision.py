@@ -159,6 +159,13 @@ def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> 
     layout, paths = host.layout, {f.path for f in host.files}
     replaced = {f.path for f in changed_files(host.files, facts) if facts and f.path in facts.digests}
     window_units = layout.window_timer_file, layout.window_service_file
+    has_events = any(
+        f.path == layout.keep_timer_file and layout.events_path.encode() in f.content for f in host.files
+    )
+    new_files = {f.path for f in changed_files(host.files, facts)}
+    has_new_events = has_events and not new_files.isdisjoint(
+        (layout.keep_timer_file, *layout.event_unit_files)
+    )
     return invocation(
         "setup/activate",
         GATE=layout.gate,
@@ -172,7 +179,11 @@ def _activate_script(spec: Spec, host: DesiredHost, facts: HostFacts | None) -> 
         FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
         KEEP_TIMER=layout.keep_timer,
-        WITH_NEW_SERVICE=bool(replaced & {layout.keep_timer_file, layout.keep_service_file, *window_units}),
+        EVENT_UNITS=[layout.events_path, layout.events_timer] if has_new_events and replaced else [],
+        WITH_NEW_SERVICE=bool(
+            replaced
+            & {layout.keep_timer_file, layout.keep_service_file, *window_units, *layout.event_unit_files}
+        ),
         STOPPED_TIMERS=[
             *(stopped_timers(spec, host, facts) if facts else []),
             *[layout.window_timer] * (layout.window_timer_file in paths),

@@ -288,6 +288,7 @@ class _Run:
             self.emit(Note(text))
         if self.store:
             await self.store.confirm_empty(deployment, state, self.approve)
+            await self.store.confirm_stale(deployment, state, self.approve)
         await refuse_running_originals(deployment, state, self.approve)
         return await _confirm_plan(deployment, state, report, self.approve, self.emit)
 

@@ -325,7 +325,14 @@ async def _converge(
         assert store is not None
         await store.refill(deployment, state, context, step)
 
-    actions = {**ACTIONS, "refill": refill} if store else ACTIONS
+    async def promote(context: Context, step: Step) -> None:
+        assert store is not None
+        await store.before_promotion(deployment, state, context, step)
+        await ACTIONS[step.action](context, step)
+
+    actions = (
+        ACTIONS | {"refill": refill, "promote": promote, "replace-primary": promote} if store else ACTIONS
+    )
     journal = deployment.journal(command)
     first = await observe("")
     assert edit is not None

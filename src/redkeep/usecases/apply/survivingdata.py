@@ -10,9 +10,10 @@ from redkeep.errors import RefusedError
 from redkeep.messages import joined, tr
 from redkeep.messages.lists import listed
 from redkeep.model.events import Approve
+from redkeep.model.failover.rule import may_be_elected
 from redkeep.model.plan import Plan, Step
 from redkeep.planning.backup.refill import Refill, refills
-from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt
+from redkeep.planning.copies.bestcopy import best_replica, data_age, doubt, stale_note
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.failover.switchover import is_primary
@@ -21,7 +22,7 @@ from redkeep.run.context import Context
 from redkeep.run.session import Session
 from redkeep.run.steps.refill import admit
 from redkeep.usecases.apply.risks import confirm_risk
-from redkeep.usecases.newerstore import Look, newer_in_store
+from redkeep.usecases.newerstore import Look, Stage, newer_in_store, take_from_store
 
 #: Brings a shard's data to its new primary, and returns that time.
 Fetch = Callable[[Session, State, Context, Refill], Awaitable[int]]
@@ -29,14 +30,17 @@ Fetch = Callable[[Session, State, Context, Refill], Awaitable[int]]
 
 @dataclass
 class Store:
-    """The backup store for one command. ``backup/refill.py`` has ``look`` and ``fetch``."""
+    """The backup store for one command. ``backup/refill.py`` has ``look``, ``fetch`` and ``stage``."""
 
     look: Look
     fetch: Fetch
+    stage: Stage
     #: brings the hosts' backup script up to date before the first step
     prepare: Callable[[Session, State], Awaitable[None]] | None = None
     _seconds: dict[int, int] = field(default_factory=dict)
     _accepted_as_empty: set[int] = field(default_factory=set)
+    _behind: dict[str, Refill] = field(default_factory=dict)
+    _stale: list[str] = field(default_factory=list)
 
     async def lines(self, deployment: Session, state: State, plan: Plan) -> tuple[str, ...]:
         """Returns a line for each shard, or none if no data is lost."""
@@ -49,10 +53,14 @@ class Store:
         if waiting and deployment.spec.backup:
             self._seconds = dict(await self.look(deployment, state, waiting, False))
         members = {node.shard: node for node in state.desired.servers}
-        copies = (
-            _successor(state, n, promoted.get(shard)) for shard, n in members.items() if shard not in refilled
-        )
-        newer = await newer_in_store(self.look, deployment, state, [node for node in copies if node])
+        copies = [
+            node
+            for shard, member in members.items()
+            if shard not in refilled and (node := _successor(state, member, promoted.get(shard)))
+        ]
+        news = await newer_in_store(self.look, deployment, state, copies)
+        newer, self._behind = news.lines, {each.node.name: each for each in news.behind}
+        self._stale = [text for node in copies if (text := _too_stale(state, node))]
         return tuple(
             tr(
                 "{data}: {fate}",
@@ -97,6 +105,22 @@ class Store:
             await confirm_risk(approve, deployment.spec, "lost-writes", risk)
         self._accepted_as_empty.update(empty)
 
+    async def confirm_stale(self, deployment: Session, state: State, approve: Approve) -> None:
+        """With ``--lost``, the owner has given up what that host had, and the plan says what that is."""
+        if self._stale and not state.request.lost:
+            risk = RefusedError(
+                joined(". ", self._stale),
+                where=tr("the primary has lost its files"),
+                next=tr("put its files back, if you have them"),
+            )
+            await confirm_risk(approve, deployment.spec, "lost-writes", risk)
+        self._stale = []
+
+    async def before_promotion(self, deployment: Session, state: State, context: Context, step: Step) -> None:
+        copy = self._behind.pop(step.node, None)
+        if copy and step.node in context.observed.views and not is_primary(context.observed, copy.node):
+            await take_from_store(self.stage, deployment, state, context, copy)
+
     async def refill(self, deployment: Session, state: State, context: Context, step: Step) -> None:
         node = context.desired.node(step.node)
         async with context.asking:  # one shard at a time installs the script, or asks
@@ -106,6 +130,17 @@ class Store:
             self._seconds[node.shard] = second
             await self.confirm_empty(deployment, state, context.approve)
         await admit(context, step)
+
+
+def _too_stale(state: State, node: DesiredNode) -> str:
+    """Says what this copy may lack, if no vote could elect it."""
+    spec, stale = state.desired.spec, stale_note(state.observed, node)
+    if stale is None:
+        return ""
+    is_electable = may_be_elected(
+        is_cache=spec.is_cache, missing_s=stale.seconds, limit_s=spec.timing.loss_limit_s, is_outdone=False
+    )
+    return "" if is_electable else stale.text(node.name)
 
 
 def _successor(state: State, member: DesiredNode, promoted: str | None) -> DesiredNode | None:
@@ -135,7 +170,7 @@ def _copy(state: State, member: DesiredNode, promoted: str | None) -> str:
             node=best.name,
             keys=observed.views[best.name].keys,
         ) + data_age(observed, best)
-        return joined(". ", filter(None, [text, doubt(desired, observed, best)]))
+        return joined(". ", filter(None, [text, _too_stale(state, best), doubt(desired, observed, best)]))
     if stopped := [node.name for node in shard if is_set_up(desired, observed, node)]:
         return tr("the files of {nodes} survive", nodes=listed(stopped))
     return tr("it is new")

@@ -29,6 +29,7 @@ from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Node
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.hostfiles.events import is_watched
 from redkeep.planning.placement.assignment import place
 from redkeep.run.targethosts import refuse_all, target_hosts
 
@@ -129,7 +130,8 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
             Node(n.name, n.announced, n.host, views.get(n.name, no_view)) for n in state.desired.all_nodes
         ]
         shape = observed_shape(spec.name, nodes, crash_failover=spec.crash_failover)
-        return shape and replace(shape, mode=spec.mode)
+        limit = spec.timing.loss_limit_s if is_watched(spec) else 0
+        return shape and replace(shape, mode=spec.mode, loss_limit_s=limit)
 
 
 def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:

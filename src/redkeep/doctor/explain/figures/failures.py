@@ -189,6 +189,9 @@ def consistency(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> 
 
 def _isolated_primary(shape: DeploymentShape) -> Iterator[Figure]:
     """Yields figures for a primary that is reachable by clients but not by other servers."""
+    if shape.loss_limit_s:
+        yield figure("consistency.limited", limit=shape.loss_limit_s)
+        return
     min_replicas = number(shape.settings.get("min-replicas-to-write"), 0)
     lag = number(shape.settings.get("min-replicas-max-lag"), _MAX_LAG_S)
     if shape.mode != "standalone":

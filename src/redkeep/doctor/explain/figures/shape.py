@@ -17,7 +17,8 @@ from redkeep.model.values import Value
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.topology import Role
-    from redkeep.planning.placement.assignment import Placement
+    from redkeep.planning.hostfiles.events import is_watched
+from redkeep.planning.placement.assignment import Placement
 
 
 class Figure(Value):
@@ -81,6 +82,8 @@ class DeploymentShape(Value):
     #: whether a crash of a server process starts a failover at once
     crash_failover: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
+    #: 0 unless the hosts apply ``model/failover/rule.py``
+    loss_limit_s: int = 0
 
     @property
     def shards(self) -> tuple[tuple[ServerSummary, ...], ...]:
@@ -125,6 +128,7 @@ def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
         spec.timing.detection_ms,
         quorum=spec.quorum,
         crash_failover=spec.crash_failover,
+        loss_limit_s=spec.timing.loss_limit_s if is_watched(spec) else 0,
         settings={
             "appendonly": "yes" if spec.aof else "no",
             "appendfsync": spec.appendfsync,

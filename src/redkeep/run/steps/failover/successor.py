@@ -12,6 +12,7 @@ from redkeep.model.advice import Run
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.cluster import cluster_views
+from redkeep.planning.copies.awaiting import current_wait
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.failover.quorum import can_elect
 from redkeep.planning.placement.assignment import majority
@@ -103,7 +104,8 @@ async def _in_cluster(context: Context, lost: DesiredNode, node: DesiredNode) ->
 
 async def _in_replication(context: Context, node: DesiredNode) -> None:
     desired, detection_ms = context.desired, context.spec.timing.detection_ms
-    if can_elect(desired.sentinel_entries(context.observed.nodes).values()):
+    entries = desired.sentinel_entries(context.observed.nodes).values()
+    if can_elect(entries) and not current_wait(desired, context.observed):
         # Promoting a replica during their election could lead to two primaries.
         await wait_for(
             tr("the Sentinels to finish a failover"),

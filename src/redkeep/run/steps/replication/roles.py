@@ -6,6 +6,7 @@ import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 
 from redkeep.errors import EngineError
 from redkeep.messages import tr
@@ -17,14 +18,14 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placement.assignment import majority
 from redkeep.planning.provision import is_displaced
 from redkeep.planning.replication.replicas import sentinels_are_blind
-from redkeep.run.context import Context, in_failover
+from redkeep.run.context import Context, in_failover, reports_primary
 from redkeep.run.keeping import old_files_kept
 from redkeep.run.replication.replicas import wait_for_node
 from redkeep.run.steps.cluster import cluster_id
-from redkeep.run.steps.endwait import admit_alone
-from redkeep.run.steps.processes import spawn_gate, wait_until_ready
+from redkeep.run.steps.endwait import make_primary
+from redkeep.run.steps.processes import launch, spawn_gate, wait_until_ready
 from redkeep.run.steps.replication.sentinels import point_sentinels_to
-from redkeep.run.waiting import wait_for
+from redkeep.run.waiting import wait_for, wait_or_fail
 
 #: Time that Sentinels need, in addition to ``down-after-milliseconds``, to replace a primary that reports itself as a
 #: replica. It covers two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.
@@ -87,13 +88,12 @@ async def promote(context: Context, step: Step) -> None:
     is_lost = source is not None and source.host in context.desired.lost_hosts
     entries = context.desired.sentinel_entries(context.observed.nodes).values()
     if context.desired.sentinels and (not is_lost or any(entry.replicas for entry in entries)):
+        is_waiting = current_wait(context.desired, context.observed)
+        if is_waiting and is_needlessly_barred(context.desired, context.observed, node):
+            await make_primary(context, node)
+            return
         context.note(tr("waiting for the Sentinels to promote a replica"))
         limit = (context.spec.timing.detection_ms + ELECTION_MS) / 1000
-        if is_needlessly_barred(context.desired, context.observed, node):
-            is_named = all(context.desired.at(entry.address) == node for entry in entries)
-            if not is_named or current_wait(context.desired, context.observed):
-                await admit_alone(context, node, is_named=is_named)
-            limit += 2 * context.spec.timing.failover_timeout_ms / 1000  # until their next attempt
         if await wait_for(
             tr("the Sentinels to finish a failover"), has_primary, stalled_after=limit, poll=0.2
         ):
@@ -126,21 +126,45 @@ async def promote(context: Context, step: Step) -> None:
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
-        # A former primary might come back. ``fence_others`` in gate/main.sh keeps it from accepting writes.
-        # That script needs seconds to find the silent servers. A stop of the host in that time must not lose the fence.
-        silent = [
-            n for n in context.desired.all_servers if n != node and n.name not in context.observed.views
-        ]
-        if listed := "".join(f" {n.announced.host},{n.port}" for n in silent):
-            script = '{ cd "$1" && echo "$2" >gate.fences && sync gate.fences .; } 2>&1 || true'
-            stored = await context.run_as_server_user(
-                node, shlex.join(["sh", "-c", script, "sh", node.paths.data, listed])
-            )
-            if reason := stored.stdout.strip():  # a full disk must not prolong the outage
-                text = tr(
-                    "{host} might lose this change in a power cut: {reason}", host=node.host, reason=reason
-                )
-                context.note(tr("warning: {text}", text=text))
+        await _note_fences(context, node)
+        await spawn_gate(context, node, "--fence")
+
+
+async def _note_fences(context: Context, node: DesiredNode) -> None:
+    """A former primary might come back. ``fence_others`` in gate/after.sh keeps it from accepting writes.
+
+    That script needs seconds to find the silent servers. A stop of the host in that time must not lose the fence.
+    """
+    silent = [n for n in context.desired.all_servers if n != node and n.name not in context.observed.views]
+    if listed := "".join(f" {n.announced.host},{n.port}" for n in silent):
+        script = '{ cd "$1" && echo "$2" >gate.fences && sync gate.fences .; } 2>&1 || true'
+        stored = await context.run_as_server_user(
+            node, shlex.join(["sh", "-c", script, "sh", node.paths.data, listed])
+        )
+        if reason := stored.stdout.strip():  # a full disk must not prolong the outage
+            text = tr("{host} might lose this change in a power cut: {reason}", host=node.host, reason=reason)
+            context.note(tr("warning: {text}", text=text))
+
+
+async def resume(context: Context, step: Step) -> None:
+    """Starts a former primary that waits for servers that might have replaced it. They follow it when they return."""
+    node = context.desired.node(step.node)
+    if context.desired.sentinels:
+        await point_sentinels_to(context, node, reset=False)
+    else:
+        await _note_fences(context, node)
+    async with open_gate(context, node):
+        await launch(context, node)
+        await wait_until_ready(context, node)
+    await wait_or_fail(
+        tr("{node} to become the primary", node=node.name),
+        partial(reports_primary, context, node),
+        stalled_after=ELECTION_MS / 1000,
+        where=node.host,
+        next=Run("check"),
+        poll=0.2,
+    )
+    if not context.desired.sentinels:
         await spawn_gate(context, node, "--fence")
 
 

@@ -15,7 +15,7 @@ from redkeep.model.topology import Address, NodeView, SentinelEntry
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.failover.quorum import MAX_PLAUSIBLE_EPOCH, ORDERED_EPOCHS, epoch_of, refusing_peers
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
-from redkeep.planning.replication.sentinelfile import known_nodes, pointing_edit
+from redkeep.planning.replication.sentinelfile import known_nodes, pointing_edit, script_edit
 from redkeep.run.context import Context
 from redkeep.run.steps.processes import restart_with_edit
 from redkeep.run.waiting import wait_for
@@ -88,8 +88,8 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
             next=Run("explain", "sentinel-epoch"),
         )
     ids = {node.announced: run_id for node, (run_id, _) in zip(nodes, stored, strict=True)}
-    # The proxies follow a minority only while it lists no majority: see ``decides_alone``.
-    reset = reset or bool(context.spec.endpoint and len(nodes) < context.spec.quorum)
+    # The primary's host and the proxies follow a minority only while it lists no majority: see ``decides_alone``.
+    reset = reset or len(nodes) < context.spec.quorum
 
     async def point(node: DesiredNode) -> None:
         peers = {address: run_id for address, run_id in ids.items() if address != node.announced}
@@ -170,6 +170,11 @@ async def set_sentinel(context: Context, step: Step) -> None:
     settings = sentinel_settings(context.spec)
     for key in step.args["settings"]:
         await client.call("SENTINEL", "SET", context.spec.name, key, settings[key])
+
+
+async def set_sentinel_script(context: Context, step: Step) -> None:
+    edit = script_edit(context.spec.name, context.fleet.layout.notify_script)
+    await restart_with_edit(context, context.desired.node(step.node), edit)
 
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
