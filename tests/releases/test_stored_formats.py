@@ -107,6 +107,8 @@ async def test_file_that_a_release_applied_still_counts_as_applied(commit: str, 
     )
     await unfinished.read()
     text = (tmp_path / "redkeep.yaml").read_text()
+    assert unfinished.edit(load(text)).waits  # for the append-only file
+    text += "persistence: rdb\n"  # the default of these releases
     assert digest(load(text)) == unfinished.record["file"]
     assert unfinished.edit(load(text)) == Edit()
     assert not unfinished.edit(load(text + "alerts: {language: zh}\naccept_risk: [one-host]\n")).waits

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from redkeep.model.keys.typedpatterns import Patterns
 import contextlib
 import shutil
 from collections.abc import AsyncIterator
@@ -24,6 +23,7 @@ from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, binary
 from redkeep.messages import tr
 from redkeep.model.engine.versions import Version
 from redkeep.model.events import Emit, Note
+from redkeep.model.keys.typedpatterns import Patterns
 from redkeep.run.observing import current_state
 from redkeep.run.progress import ProgressMeter
 from redkeep.run.session import Session

@@ -6,9 +6,13 @@
 # events always: for a host without a Sentinel, whose timer is the only source of events.
 #
 # N/judged has the second of this boot at which the last gate began, and a digest of the last event in the log.
+# N/grown has such a second, and the size that the append-only file had then.
 BASE=${BASH_SOURCE[0]%/*/*}
 # A server whose last look is older gets one, whatever has started this script.
-DUE_SECONDS=20
+DUE_SECONDS=60
+# A replica can fall behind with a working link, which is no event. It then gets all that the link can carry. So a server
+# that gets more than a quarter of 1 Mbit/s is looked at with each tick of the timer.
+BUSY_BYTES_A_SECOND=30000
 LOG_EVENTS='Connection with .* lost|FAIL message received|as failing|Clear FAIL state'
 declare -A GATES=() PENDING=()
 
@@ -20,13 +24,26 @@ read_log_event() {
     EVENT=$(timeout 2 tail -c 16K "$log" | grep -aE "$LOG_EVENTS" | tail -n 1 | cksum)
 }
 
+# is_busy NODE SECOND: true if the append-only file has grown fast since the last call, or was replaced.
+is_busy() {
+    local last=0 before=0 size
+    if [ -s "$1/grown" ]; then read -r last before <"$1/grown"; fi
+    if (($2 >= last && $2 - last < 2)); then return 1; fi
+    size=$(exec du -cb "$1"/data/appendonly* 2>/dev/null)
+    size=${size##*$'\n'} size=${size%%[!0-9]*}
+    { echo "$2 ${size:=0}" >"$1/grown"; } 2>/dev/null
+    ((size < before || size - before > ($2 - last) * BUSY_BYTES_A_SECOND))
+}
+
 # note_events NODE: adds the node to PENDING if its log has a new event, or if its look is due.
 note_events() {
     local up last=0 seen=''
     if [ -s "$1/judged" ]; then read -r last seen <"$1/judged"; fi
     read -r up _ </proc/uptime
     up=${up%.*}
-    if [ -z "${GATES[$1]-}" ] && ((up < last || up - last >= DUE_SECONDS)); then PENDING[$1]=yes; fi
+    if [ -z "${GATES[$1]-}" ]; then
+        if is_busy "$1" "$up" || ((up < last || up - last >= DUE_SECONDS)); then PENDING[$1]=yes; fi
+    fi
     if [ -z "${PENDING[$1]-}" ] && [ "$1/judged" -nt "$1/data/server.log" ]; then return; fi
     read_log_event "$1"
     # A former primary that returns ends a notice (keep/lostprimary.sh).

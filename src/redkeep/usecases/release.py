@@ -136,7 +136,8 @@ async def _install_plain_units(
     lines = ["systemctl daemon-reload", remove_timers_script(host.layout)]
     for node in nodes:
         paths = node.paths
-        lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env, f'{paths.folder}/judged'])}")
+        notes = [f"{paths.folder}/{name}" for name in ("judged", "grown")]  # of hostscripts/events.sh
+        lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env, *notes])}")
         # nothing would renew these links, so they would hold on to old files
         lines.append(f"{as_user(user)}rm -rf {shlex.quote(f'{paths.data}/kept/current')}")
         # after its next start, the server writes its users to the ACL file itself (ACL SAVE)

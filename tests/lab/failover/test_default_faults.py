@@ -199,6 +199,21 @@ def test_a_cluster_elects_no_replica_that_was_cut_off(deploy):
     judge(deployment)
 
 
+def test_a_replica_that_has_fallen_behind_on_a_thin_link_is_not_elected(deploy):
+    deployment = deploy("witness")
+    lab, (primary, replica) = deployment.lab, deployment.roles()
+    lab.network.limit_private_too()
+    lab.network.limit(1)
+    for number in range(50):  # 40 s of that link
+        deployment.ask(primary, "SET", f"bulk{number}", os.urandom(100_000))
+    time.sleep(LIMIT + 2)
+    assert is_barred(deployment, replica)
+    lab.power_cut(host_of(primary))
+    time.sleep(ELECTION)
+    assert not deployment.primaries()
+    assert deployment.advised_promotion() == replica
+
+
 def test_a_primary_on_a_host_without_a_sentinel_stops_too(deploy):
     deployment = deploy("four")
     (node,) = set(deployment.servers) - {f"{host}:6379" for host in deployment.sentinel_hosts}

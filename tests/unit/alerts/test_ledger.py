@@ -76,7 +76,7 @@ def test_every_alert_has_words_of_its_own_in_each_language(name):
 
     english, chinese = (titles(ALERTS[name], language) for language in ("en", "zh"))
     assert [*map(bool, english)] == [True, ALERTS[name].recovery is not None]
-    assert not [text for text in chinese if re.search("[a-z]+ [a-z]+ [a-z]+", text)]
+    assert not [text for text in chinese if re.search("[a-z]+ [a-z]+ [a-z]+", text.replace("redkeep ", ""))]
     others = {text for other in ALERTS.values() if other.name != name for text in titles(other, "en")}
     assert not others & {*filter(None, english)}
 

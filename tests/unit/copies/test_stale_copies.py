@@ -11,6 +11,7 @@ from tests.unit.world import World, barred, entries, facts, now, observed, spec,
 
 from redkeep.backup import refill
 from redkeep.errors import HostError
+from redkeep.messages.text import advised
 from redkeep.model.copies.stale import Stale, parse_stale
 from redkeep.model.events import ignore
 from redkeep.model.plan import Plan
@@ -56,7 +57,7 @@ def waits(state="activating"):
 def test_status_gives_one_command(text, changes, says, is_next, monkeypatch):
     remedies = [remedy for _, remedy in promotions(*World(monkeypatch, text, changes).pair)]
     assert [says in str(remedy) for remedy in remedies] == [True] * bool(says)
-    assert [remedy.advice.text.run is not None for remedy in remedies] == [is_next] * bool(says)
+    assert [advised(remedy.advice.text) is not None for remedy in remedies] == [is_next] * bool(says)
 
 
 @table(("name", "changes", "expected"), [
@@ -74,6 +75,10 @@ TAKEN = "take_from_store"
 REPLACED = observed(promoted="h1:6379")
 
 
+def started(world):
+    world.now[world.names[1]] = replace(world.now[world.names[2]], role="primary")
+
+
 @table(("text", "changes", "stored", "expected"), [
     ("the store has more", "sentinel off replica down", [stale()], 1004, f"ask ordinary; {TAKEN}; promote 1"),
     ("that is not certain", "sentinel off replica down", [stale()], 1003, "ask ordinary; promote 1"),
@@ -85,6 +90,7 @@ REPLACED = observed(promoted="h1:6379")
     ("it has all", "standalone off down off", [waits()], 1000, "ask ordinary; promote 1"),
     ("it was replaced", "standalone off down off", [waits(), REPLACED, NO], 0, "ask risk; RefusedError"),
     ("the owner knows that", "standalone off down off", [waits(), REPLACED, ACCEPTED], 0, "promote 1"),
+    ("it has started meanwhile", "standalone off down replica", [waits(), started], 0, "ask"),
     ("another starts meanwhile", "standalone off down replica", [waits(), now(2, role="primary")], 0, "ask; RefusedError"),
 ])  # fmt: skip
 async def test_promote_takes_the_stored_writes_first(text, changes, stored, expected, monkeypatch):

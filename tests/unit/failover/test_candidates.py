@@ -105,6 +105,7 @@ WAITS = facts(0, awaiting_majority=frozenset(["6379"]))
     ("the planned primary is down", "sentinel down primary linked,follows=1", [], "", 0),
     ("its gate waits for hosts that are off", "sentinel down off off", [WAITS], "lost for good", 0),
     ("for hosts that answer", "sentinel down down down", [WAITS], "other hosts", 0),
+    ("promote can end that", "sentinel down off off", [WAITS, facts(0, awaiting_promotion={"6379": 9})], "", 0),
     ("all are replicas", "standalone replica,follows=1 replica replica", [], "no server accepts writes", 0),
 ])  # fmt: skip
 def test_what_is_said_about_the_primaries(text, changes, words, restoring, monkeypatch):

@@ -43,6 +43,16 @@ def test_only_some_lines_of_a_log_are_events(line, is_event, look, tmp_path):
     assert (look(), look()) == (["6380"] * is_event, [])
 
 
+@pytest.mark.parametrize(
+    ("before", "size", "is_event"), [(0, 50_000, False), (0, 900_000, True), (900, 0, True)]
+)
+def test_a_server_that_gets_much_is_looked_at(before, size, is_event, look, tmp_path):
+    second = int((tmp_path / "6380/grown").read_text().split()[0])
+    (tmp_path / "6380/grown").write_text(f"{second - 3} {before}\n")
+    (tmp_path / "6380/data/appendonly.aof").write_bytes(bytes(size))
+    assert (look(), look()) == (["6380"] * is_event, [])
+
+
 def test_an_event_of_the_sentinel_concerns_all_servers(look, tmp_path):
     subprocess.run(["sh", tmp_path / "bin/notify"], cwd=tmp_path / "sentinel-26379/data", check=True)
     (tmp_path / "6379/again").touch()
@@ -53,9 +63,9 @@ def test_an_event_of_the_sentinel_concerns_all_servers(look, tmp_path):
 @pytest.mark.parametrize(
     ("mode", "kinds", "paths", "seconds"),
     [
-        ("sentinel", "SD", 2, 60),
+        ("sentinel", "SD", 2, 3),
         ("sentinel", "D", 1, 2),
-        ("cluster", "DD", 2, 60),
+        ("cluster", "DD", 2, 3),
         ("standalone", "D", 0, 60),
     ],
 )

@@ -85,6 +85,7 @@ def test_which_address_is_this_node(tmp_path):
 
 
 DISK = dict.fromkeys(("EMPTY", "DISK_COMPLETE", "DISK_CUT"), "false") | {"NEWEST": NOW - 100, "K_ID": ID}
+DISK |= {"CUT_UNTIL": NOW - 100, "LOSS_LIMIT": 8}
 DISK |= dict.fromkeys(("DISK_REPLID", "STOPPED_AT", "K_REACHED", "K_REPLICAS", "LOAD_ERROR"), "")
 CUT, WHOLE, MARKED = {"DISK_CUT": "true"}, {"DISK_COMPLETE": "true"}, {"DO": f"mark_maybe_ahead {ONE}"}
 
@@ -128,6 +129,19 @@ def test_a_primary_waits_for_absent_replicas_only_with_damaged_files(tmp_path):
         ("no snapshot yet", rdb, False),
         ("the snapshot of the stop is gone", rdb | {"STOPPED_CLEANLY": "true"}, True),
         ("an earlier snapshot is gone", rdb | {"kept/current/files/dump.rdb": ""}, True),
+    ])  # fmt: skip
+
+
+def test_that_wait_ends_only_for_files_that_lack_no_more_than_the_limit(tmp_path):
+    usual = DISK | {"ABSENT": "yes", "K_ROLE": "master", "STOPPED_CLEANLY": "false"}
+    cut = CUT | {"NEWEST": 1000}
+    check(tmp_path, "gate", "DAMAGE_NOTICED_AT=0 SECONDS=60; awaits_replicas", usual, [
+        ("a torn end", cut | {"CUT_UNTIL": 1008}, False),
+        ("more is missing", cut | {"CUT_UNTIL": 1009}, True),
+        ("no timestamp", cut | {"NEWEST": 0}, True),
+        ("no file", {"EMPTY": "true"}, True),
+        ("that of a cache", {"EMPTY": "true", "CACHE": "yes"}, False),
+        ("it needs a repair first", {"LOAD_ERROR": "bad", "EMPTY": "true"}, False),
     ])  # fmt: skip
 
 

@@ -24,6 +24,8 @@ from tests.unit.gate.gateworld import (
 
 STOPPED, KILLED, POWER_CUT = aof_disk(CLEAN), aof_disk(), aof_disk(boot="old")
 REBOOTED, CUT_OFF = aof_disk(CLEAN, "old"), aof_disk(boot="old") | {INCR: ("*3\r\n$3", 100)}
+TORN = CUT_OFF | {INCR: (f"#TS:{NOW - 101}\r\n*3\r\n$3", 100)}
+REPAIRED = CUT_OFF | {INCR: (f"#TS:{NOW - 101}\r\n", 5), "gate.changed": (f"{NOW - 100}\n", 6)}
 NO_FILES = {"gate.boot": ("boot aof 0", 1000)} | {"kept/current/state": ("ROLE master\n", 100)}
 OLD_IMAGE = REBOOTED | {"server.log": (CLEAN, 300), INCR: ("*1\r\n$1\r\nx\r\n", 300)}
 RESTARTED, PRIMARY = server(), server("master")
@@ -427,7 +429,9 @@ FORCE = f"{ONE} CLUSTER FAILOVER FORCE"
         ),
         ("no peer answers", KILLED, {}, "primary at 5", ""),
         ("it falls silent", POWER_CUT, views(USUAL) | peers(SILENT), "waits", ""),
-        ("cut off, and a stopped replica", CUT_OFF, views(USUAL, TWO, FOUR), "primary at 60", ""),
+        ("cut off, and a stopped replica", CUT_OFF, views(USUAL, TWO, FOUR), "waits", ""),
+        ("only its last second is torn", TORN, views(USUAL, TWO, FOUR), "primary at 60", ""),
+        ("that was repaired later", REPAIRED, views(USUAL, TWO, FOUR), "primary at 60", ""),
         ("a certificate is refused", KILLED, {f"{ONE}-CLUSTER": BAD_CERTIFICATE}, "waits", ""),
         ("our password is old", KILLED, {f"{ONE}-CLUSTER": WRONG_PASSWORD}, "waits", ""),
     ],

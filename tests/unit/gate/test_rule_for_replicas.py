@@ -84,8 +84,8 @@ def test_a_cache_is_not_watched(tmp_path):
 def test_a_link_that_is_up_and_behind_is_barred_until_it_catches_up(tmp_path):
     ahead = peers(server("master", master_repl_offset=900))
     later = {"from-1010": own(0, slave_repl_offset=900) | HAS_MARK}
-    result = watch(tmp_path, own(0) | voters(0) | ahead, times="1008 1009 1010 ", later=later)
-    assert [line for line in result.sent if "priority" in line] == [f"1009 {BAR}", f"1010 {LIFT}"]
+    result = watch(tmp_path, own(0) | voters(0) | ahead, times="1004 1005 1010 ", later=later)
+    assert [line for line in result.sent if "priority" in line] == [f"1005 {BAR}", f"1010 {LIFT}"]
     assert (result.status, noted(result)) == (0, None)
 
 

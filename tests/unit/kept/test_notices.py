@@ -1,12 +1,12 @@
 """Who gets a notice of lost writes, and what it says about the backups."""
 
 from dataclasses import replace
-from types import SimpleNamespace as Stub
 
 from tests.unit.gate.gateworld import table
 
 from redkeep.model.copies.kept import KeptCopy
 from redkeep.model.copies.lossnotices import loss_notices, noticed_losses
+from redkeep.model.deploymentfile.spec import Spec
 
 COPY = KeptCopy("a", 1, "/kept/1", "rollback", since=100, until=130)
 
@@ -27,4 +27,5 @@ def test_a_power_cut_promises_no_backup_and_says_how_the_notice_ends(stored_unti
     ("any key is evicted", "rdb+aof", "allkeys-lru", 0), ("nothing is stored", "none", "noeviction", 0),
 ])  # fmt: skip
 def test_a_cache_gets_no_notice(persistence, eviction, notices):
-    assert len(noticed_losses([COPY], Stub(persistence=persistence, eviction=eviction))) == notices
+    spec = Spec.model_construct(persistence=persistence, eviction=eviction)
+    assert len(noticed_losses([COPY], spec)) == notices

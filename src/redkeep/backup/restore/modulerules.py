@@ -53,7 +53,7 @@ def needs_files(types: Collection[str], obstacle: str) -> RefusedError:
             "restore --into a deployment whose shards have the same hash slots as those of the backup"
         ),
         "persistence": tr(
-            "the primaries must load files. Set `persistence: rdb`, run {apply}, and restore again",
+            "the primaries must load files. Set `persistence: rdb+aof`, run {apply}, and restore again",
             apply=Run("apply"),
         ),
     }

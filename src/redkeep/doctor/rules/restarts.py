@@ -90,7 +90,7 @@ def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
         "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
     )
     if checkup.spec is not None:
-        return tr("set `persistence: aof` in the deployment file, then run {apply}", apply=Run("apply"))
+        return tr("set `persistence: rdb+aof` in the deployment file, then run {apply}", apply=Run("apply"))
     if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
         return tr(
             "{advice}. Or set appendonly yes when there is space on the disk of {nodes}",

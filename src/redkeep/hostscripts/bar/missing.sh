@@ -31,7 +31,8 @@ begin_missing() {
     if [ -s gate.stale ]; then
         read -r _ second _ <gate.stale
     elif field_is master_link_status up "$1"; then
-        if read_number master_last_io_seconds_ago "$1"; then second=$((now - VALUE)); fi
+        # It can have fallen behind since the last look. compare_offsets shows that it has not.
+        if read_number master_last_io_seconds_ago "$1"; then second=$((now - VALUE - LOSS_LIMIT / 2)); fi
     elif has_synced "$1"; then
         second=$((now - VALUE))
         if link_has_timed_out; then

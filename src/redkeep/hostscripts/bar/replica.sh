@@ -222,9 +222,9 @@ watch_replica() {
             if ! $HAS_BEGUN; then begin_missing "$OWN_INFO"; fi
             HAS_BEGUN=true
             if judge_replica "$OWN_INFO"; then
-                if $IS_BARRED; then lift_bar; fi
+                if $IS_BARRED && lift_bar; then IS_BARRED=false; fi
                 forget_stale
-                break
+                if [[ -z ${WATCHED-} || ${MISSING:-0} -le $QUIET_SECONDS ]]; then break; fi
             fi
         fi
         if [[ -z $IS_STARTING && $age -ge 60 && -s gate.stale ]]; then exit $READ_SETTINGS_AGAIN; fi

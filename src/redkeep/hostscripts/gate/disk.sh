@@ -11,6 +11,7 @@ snapshot_id() {
 #   EMPTY                     true if the server will start without data, or cannot load it
 #   LOAD_ERROR                the server's error, if it could not load these files
 #   DISK_CUT                  true if the append-only file is known to lack its end
+#   CUT_UNTIL                 the Unix time at which the server last wrote to that file
 #   DISK_COMPLETE             true if the append-only file has every write that the server accepted until it stopped
 #   LOST_NOTHING              the same, or the server saved a snapshot when it stopped (STOPPED_CLEANLY)
 #   KILLED                    true if only the process died, and its intact append-only file might lack the last writes
@@ -40,6 +41,8 @@ read_disk() {
         has_aof || return
         EMPTY=false
         for file in $(stat -c %Y "${aof[@]}"); do [ "$file" -le "$NEWEST" ] || NEWEST=$file; done
+        CUT_UNTIL=$NEWEST
+        if [[ -s gate.changed && gate.changed -nt gate.boot ]]; then CUT_UNTIL=$(<gate.changed); fi
         ! aof_is_cut "$boot" || { DISK_CUT=true && return; }
         if [[ $last_persistence != *aof* ]]; then return; fi # the file is a leftover
         # During an fsync, the server acknowledges and replicates writes for up to two seconds before it appends them

@@ -59,6 +59,7 @@ mend_part() {
     read -r _ from to <<<"$2"
     size=$(stat -c %s "$1") || return
     touch gate.mended || return
+    note_last_change "$1"
     if [[ $2 == "transaction $from $size" || $2 == "transaction $from $to"$'\n'"torn $to $size" ]]; then
         kept=kept/cut/$(keep_end "$1" "$from") || return
         truncate -s "$from" "$1" || return

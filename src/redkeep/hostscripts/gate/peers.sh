@@ -18,20 +18,34 @@ was_in_sync() {
     ! lookup "$1" "$K_REPLICAS" || [ $((VALUE + 90)) -ge "$NEWEST" ]
 }
 
-# awaits_replicas: true for a minute while our files are damaged and the replicas in ABSENT, which might have a better
-# copy, have not started.
+# awaits_replicas: true while our files are damaged and the replicas in ABSENT, which might have a better copy, have not
+# started. That ends after a minute, if the rule lets this copy be the primary.
 DAMAGE_NOTICED_AT=
 awaits_replicas() {
     [ -n "$ABSENT" ] && { $DISK_CUT || [ -n "$LOAD_ERROR" ] || files_are_missing; } || return 1
-    [ $((SECONDS - ${DAMAGE_NOTICED_AT:=$SECONDS})) -lt $((12 * WAIT_PEERS)) ]
+    lacks_too_much || [ $((SECONDS - ${DAMAGE_NOTICED_AT:=$SECONDS})) -lt $((12 * WAIT_PEERS)) ]
+}
+# lacks_too_much: files that cannot be loaded start no server, and are judged after their repair.
+lacks_too_much() {
+    local missing=''
+    if [ -n "$LOAD_ERROR" ]; then return 1; fi
+    if $DISK_CUT && [ "$NEWEST" != 0 ]; then missing=$((CUT_UNTIL - NEWEST)); fi
+    ! may_be_elected "$(truth is_cache)" "$missing" "$LOSS_LIMIT" false
 }
 files_are_missing() {
     $EMPTY && [ "$PERSISTENCE" != none ] && [ "$K_ROLE" != new ] || return
     [[ $PERSISTENCE == *aof* ]] || $STOPPED_CLEANLY || [ -e kept/current/files/dump.rdb ]
 }
 wait_for_replicas() {
-    delay_start 0.2 "this node's files are damaged (${LOAD_ERROR:-one is missing or cut off}), and replicas that" \
-        "might have a better copy have not started (limit: $((12 * WAIT_PEERS)) s)"
+    local why="this node's files are damaged (${LOAD_ERROR:-one is missing or cut off}), and replicas that"
+    why+=" might have a better copy have not started"
+    if ! lacks_too_much; then
+        delay_start 0.2 "$why (limit: $((12 * WAIT_PEERS)) s)"
+    elif [ "$MODE" = cluster ]; then
+        wait_for_hosts "$why"
+    else
+        wait_for_hosts "$why" promotable
+    fi
 }
 
 # awaits_other_disks ABSENT [SECONDS]: true for a while after a power cut, if replicas have not started, and none has

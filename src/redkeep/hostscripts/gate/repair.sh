@@ -7,6 +7,9 @@ repair_aof() {
     if [ gate.mended -nt gate.boot ]; then STRIPPED=true; fi
 }
 
+# note_last_change FILE: call it before a repair, which hides when the server last wrote to that file.
+note_last_change() { [ gate.changed -nt gate.boot ] || { stat -c %Y "$1" >gate.changed; } 2>/dev/null; }
+
 # strip_zeros: after a power cut, a file system can show zeros in place of blocks that it had not written. They hold no
 # data, since every command ends with a line break, but the server refuses to load them. Sets STRIPPED,
 # and LAST_COMMANDS.
@@ -16,6 +19,7 @@ strip_zeros() {
     LAST_COMMANDS=$(last_commands)
     while [ -s "$LAST_COMMANDS" ] && [ "$(tail -c 1 "$LAST_COMMANDS" | od -An -tx1)" = ' 00' ]; do
         zeros=$(tail -c 1M "$LAST_COMMANDS" | tr -c '\0' x | tr '\0' 0 | sed 's/.*x//' | wc -c)
+        note_last_change "$LAST_COMMANDS"
         truncate -s "-$zeros" "$LAST_COMMANDS" || return
         STRIPPED=true
     done

@@ -57,9 +57,8 @@ def promotion_cost(desired: Desired, observed: Observed, replica: DesiredNode, p
         primary=primary,
     )
     stale = stale_note(observed, replica)
-    return joined(
-        ". ", filter(None, [stale and stale.text(replica.name), cost, doubt(desired, observed, replica)])
-    )
+    period = stale.text(replica.name) if stale else ""
+    return joined(". ", filter(None, [period, cost, doubt(desired, observed, replica)]))
 
 
 def lacks_majority(desired: Desired, observed: Observed) -> bool:

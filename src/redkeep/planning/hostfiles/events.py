@@ -9,8 +9,8 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.units import HostSystem
 
-#: Seconds between two looks without an event. A host without a Sentinel gets no event when its network is cut.
-_LOOK_SECONDS, _WITHOUT_SENTINEL_SECONDS = 60, 2
+#: Seconds between two ticks. A host without a Sentinel gets no event when its network is cut.
+_WITHOUT_SENTINEL_SECONDS, _WITHOUT_SERVER_SECONDS = 2, 60
 
 
 def is_watched(spec: Spec) -> bool:
@@ -23,7 +23,12 @@ def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: 
     servers = [node for node in nodes if not node.sentinel] if is_watched(spec) else []
     sentinels = [node for node in nodes if node.sentinel] if servers else []
     only_timer = bool(servers) and spec.mode == "sentinel" and not sentinels
-    seconds = _WITHOUT_SENTINEL_SECONDS if only_timer else _LOOK_SECONDS
+    if only_timer:
+        seconds = _WITHOUT_SENTINEL_SECONDS
+    elif servers:  # ``begin_missing`` in bar/missing.sh allows for half the limit
+        seconds = max(2, spec.timing.loss_limit_s // 2 - 1)
+    else:
+        seconds = _WITHOUT_SERVER_SECONDS
     watches = [f"PathExists={node.data}/event\n" for node in sentinels]
     watches += [f"PathModified={node.data}/server.log\n" for node in servers]
     if not watches:  # a path unit needs one
