@@ -49,6 +49,7 @@ from redkeep.run.session import Session
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.steps.endwait import end_wait
 from redkeep.run.steps.failover.promote import fail_over, require_silence
+from redkeep.run.steps.replication.lostprimary import note_lost_primary
 from redkeep.run.steps.replication.roles import resume
 from redkeep.run.waiting import wait_for, wait_or_fail
 from redkeep.state import promotion
@@ -193,7 +194,9 @@ async def _promote(
         await _take_newer(store, newer, deployment, state, approve, emit)
         journal, actions = deployment.journal("promote"), {"promote": fail_over}
         await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
-        if deployment.spec.mode == "standalone":
+        if deployment.spec.mode == "standalone":  # in the other modes, the host notices it
+            before = Context(deployment.fleet, state.desired, state.observed, approve, emit)
+            await note_lost_primary(before, node)
             await _remember(deployment, state, node)
     return PromoteResult(node.name, old.name, approval.applications, costs=(approval.detail,))
 

@@ -171,6 +171,19 @@ def test_a_former_primary_serves_nothing_while_its_successor_is_off(deploy):
     assert judge(deployment) <= 1
 
 
+@pytest.mark.parametrize("shape", ["two", "witness"])
+def test_writes_of_a_host_that_the_owner_gives_up_get_a_notice(deploy, shape):
+    deployment = deploy(shape)
+    lab, (primary, replica) = deployment.lab, deployment.roles()
+    lab.network.cut_pair(host_of(primary), host_of(replica))
+    time.sleep(LIMIT + 5)
+    lab.power_cut(host_of(primary))
+    lab.reinstall(host_of(primary))
+    deployment.site.trust_keys()
+    deployment.accepted.append(deployment.site.run("apply", "--lost", host_of(primary), "--yes").ok().stdout)
+    assert judge(deployment) > LIMIT
+
+
 def test_the_owner_can_start_a_former_primary_whose_replica_stays_off(deploy):
     deployment = deploy("two")
     lab, (primary, replica) = deployment.lab, deployment.roles()

@@ -143,6 +143,7 @@ RETURNED = [barred(1, 2), entries(names=2)]
 async def test_promote_asks_and_looks_again(text, changes, expected, monkeypatch):
     world = World(monkeypatch, text, changes)
     monkeypatch.setattr(promote.promotion, "save", Mock())
+    world.skip(promote, "note_lost_primary")
     deployment, state = session(world, promote)
     await world.check(
         promote._promote(deployment, state, world.node(1), Mock(), world.approve, ignore), expected

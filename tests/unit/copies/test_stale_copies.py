@@ -18,6 +18,7 @@ from redkeep.model.plan import Plan
 from redkeep.planning.backup.refill import Refill
 from redkeep.planning.edits.settings import is_set_by_host
 from redkeep.planning.failover.recovery import promotions
+from redkeep.run.steps.replication import lostprimary
 from redkeep.usecases import newerstore, promote
 from redkeep.usecases.apply import survivingdata
 
@@ -97,7 +98,7 @@ async def test_promote_takes_the_stored_writes_first(text, changes, stored, expe
     world = World(monkeypatch, text, [STORE, *changes])
     monkeypatch.setattr(promote.promotion, "save", Mock())
     monkeypatch.setattr(promote, TAKEN, AsyncMock(side_effect=lambda *_: world.record(TAKEN)))
-    world.skip(promote, "require_silence")
+    world.skip(promote, "require_silence", "note_lost_primary")
     deployment, state = session(world, promote)
     store = Stub(look=AsyncMock(return_value={0: stored}), stage=None)
     await world.check(
@@ -144,6 +145,7 @@ async def test_the_stored_files_are_put_beside_the_old_ones(answers, expected, m
 async def test_apply_asks_and_takes_the_stored_writes_too(text, changes, expected, monkeypatch):
     world = World(monkeypatch, text, [STORE, *changes])
     monkeypatch.setattr(survivingdata, TAKEN, AsyncMock(side_effect=lambda *_: world.record(TAKEN)))
+    world.skip(survivingdata, "note_lost_primary")
     store, step = survivingdata.Store(AsyncMock(return_value={0: 1004}), None, None), world.step(1)
     deployment, state = session(world)
 
@@ -153,6 +155,19 @@ async def test_apply_asks_and_takes_the_stored_writes_too(text, changes, expecte
         await store.before_promotion(deployment, state, world.context, step)
 
     await world.check(apply(), expected)
+
+
+@table(("text", "changes", "option"), [
+    ("its host is off", "standalone off replica", [stale()], "--replaces=999:10.0.0.1,6379"),
+    ("it has lost its files", "standalone primary replica", [view(0, keys=0)], "--replaces=0:"),
+    ("it has its keys", "standalone primary replica", [view(0, keys=5)], None),
+    ("a cache", "standalone off replica", [spec(is_cache=True)], None),
+])  # fmt: skip
+async def test_a_promotion_by_a_command_leaves_a_notice(text, changes, option, monkeypatch):
+    world = World(monkeypatch, text, changes)
+    monkeypatch.setattr(lostprimary, "spawn_gate", spawn := AsyncMock())
+    await lostprimary.note_lost_primary(world.context, world.node(1))
+    assert [call.args[2] for call in spawn.call_args_list] == [option] * bool(option)
 
 
 def test_a_period_needs_both_ends():

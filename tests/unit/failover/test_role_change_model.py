@@ -650,6 +650,9 @@ def is_unrecoverable(model: Model, state: State) -> bool:
             s.state == "dead" or (s.state == "down" and s.on_disk == NO_SERVER) for s in state.servers
         )
     dead = [n for n in SERVERS if state.servers[n].state == "dead"]
+    is_waiting = any(s.state == "down" and s.on_disk == NO_SERVER for s in state.servers)
+    if dead and is_waiting and not any(s.is_primary for s in state.servers):
+        return True  # the dead server can have replaced it, so only `redkeep promote` starts it
     return any(
         all(s.state == "dead" or chain_primary(state, n) == d for n, s in enumerate(state.servers))
         for d in dead

@@ -59,15 +59,15 @@ UNLINKED = {"master_link_status": "down", "master_link_down_since_seconds": 2}
 @table(("replies", "files", "note"), [
     ("both lost the primary together", own(6) | voters(6), {}, None),
     ("however long ago", own(50) | voters(50), {}, None),
-    ("at the limit", own(13) | voters(6), {}, None),
-    ("beyond the limit", own(14) | voters(6), {}, ("outage", 14, 5)),
-    ("the primary runs without it", own(9) | voters(0), {}, ("behind", 9, 0)),
-    ("not for long", own(8) | voters(0), {}, None),
-    ("one voter heard it later", own(20) | sentinels(sentinel(ONE, "s_down", last_ok_ping_reply=20000),
+    ("at the limit", own(12) | voters(6), {}, None),
+    ("beyond the limit", own(13) | voters(6), {}, ("outage", 14, 5)),
+    ("the primary runs without it", own(8) | voters(0), {}, ("behind", 9, 0)),
+    ("not for long", own(7) | voters(0), {}, None),
+    ("one voter heard it later", own(19) | sentinels(sentinel(ONE, "s_down", last_ok_ping_reply=20000),
                                                      sentinel(ONE, "s_down", last_ok_ping_reply=6000)),
      {}, ("outage", 20, 5)),
-    ("it is cut off from all", own(9) | voters(9, count=1), {}, ("outage", 9, 0)),
-    ("the voters have started later", own(9) | voters(9, runid=""), {}, ("outage", 9, 0)),
+    ("it is cut off from all", own(8) | voters(9, count=1), {}, ("outage", 9, 0)),
+    ("the voters have started later", own(8) | voters(9, runid=""), {}, ("outage", 9, 0)),
     ("the primary's process died", own(0, **(UNLINKED | {"master_link_down_since_seconds": 6})) | voters(6), {}, None),
     ("the link has timed out", own(0, **UNLINKED) | voters(0), TIMED_OUT, ("behind", 62, 0)),
     ("a fenced primary has nothing more", own(30) | voters(0) | peers(server(of=TWO, master_repl_offset=500)), {}, None),
@@ -139,7 +139,7 @@ def test_a_promoted_replica_notes_what_a_silent_primary_may_have_had(primary, is
     later = {"from-1001": {f"{OWN}-INFO": server("master", run_id="own")}}
     result = watch(tmp_path, own(6) | voters(6) | peers(primary), times="1001 ", later=later)
     records = [file.read_text() for file in result.data.glob("kept/2*/record")]
-    assert [f"reason=lost-primary\nfrom={NOW - 9}\n" in text for text in records] == [True] * is_noted
+    assert [f"reason=lost-primary\nfrom={NOW - 10}\n" in text for text in records] == [True] * is_noted
 
 
 @table(("replies", "stays"), [

@@ -240,7 +240,7 @@ class Guards:
         if new_writes and options.replaces_all:
             warning = tr(
                 "warning  applications are writing ({count:,} commands since this restore began). Stop them: "
-                "their writes are refused until the restore ends",
+                "their writes are refused until the keys are replaced",
                 count=new_writes,
             )
             emit(Note(warning))

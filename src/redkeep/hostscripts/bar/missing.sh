@@ -4,6 +4,7 @@
 #   HEARD_AT     our copy has all writes up to this time; empty if unknown
 #   ALIVE_UNTIL  the last time at which a voter heard from the primary
 #   ASKED_AT     when a majority of the voters said so; empty if none has. After that, the primary may have returned
+#   LOOKED_AT    just before our server was asked for the INFO of this round
 #   OFFSETS      "HISTORY,OFFSET,TIME" of the primary for each look whose offset our copy has not reached
 
 # A voter pings the primary once a second, so the primary can have run that much longer.
@@ -24,17 +25,18 @@ link_has_timed_out() {
 
 # begin_missing INFO: sets the variables from what the server reports, and from what was noted before its start.
 begin_missing() {
-    local now second='' complete='' last='' timeout
+    local now looked second='' complete='' last='' timeout
     HEARD_AT='' ALIVE_UNTIL='' ASKED_AT='' OFFSETS=() HAS_REACHED=false
     read_now
     now=$(now)
+    looked=$((now - (NOW_MS - LOOKED_AT) / 1000))
     if [ -s gate.stale ]; then
         read -r _ second _ <gate.stale
     elif field_is master_link_status up "$1"; then
         # It can have fallen behind since the last look. compare_offsets shows that it has not.
-        if read_number master_last_io_seconds_ago "$1"; then second=$((now - VALUE - LOSS_LIMIT / 2)); fi
+        if read_number master_last_io_seconds_ago "$1"; then second=$((looked - VALUE - LOSS_LIMIT / 2)); fi
     elif has_synced "$1"; then
-        second=$((now - VALUE))
+        second=$((looked - VALUE))
         if link_has_timed_out; then
             timeout=$(managed_value repl-timeout)
             second=$((second - ${timeout:-60}))
@@ -80,8 +82,7 @@ compare_offsets() {
     done
     OFFSETS=("${open[@]}")
     if $is_linked && [ ${#OFFSETS[@]} = 0 ] && read_number master_last_io_seconds_ago "$1"; then
-        read_now
-        heard_at_least $((NOW_MS - VALUE * 1000))
+        heard_at_least $((LOOKED_AT - (VALUE + 1) * 1000)) # the engine counts whole seconds
     fi
 }
 
@@ -133,5 +134,5 @@ read_missing() {
 # print_second MILLISECONDS: prints that time of this boot as a Unix time, or 0 if it is empty.
 print_second() {
     read_now
-    if [ -n "$1" ]; then echo $(($(now) - (NOW_MS - $1) / 1000)); else echo 0; fi
+    if [ -n "$1" ]; then echo $(($(now) - (NOW_MS - $1 + 999) / 1000)); else echo 0; fi
 }

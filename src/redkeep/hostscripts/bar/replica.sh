@@ -137,6 +137,7 @@ judge_restarted() {
 # judge_replica INFO: one round. True if the replica is in sync, and needs no further look.
 judge_replica() {
     local primary
+    MISSING=''
     primary=$(field master_host "$1"),$(field master_port "$1")
     if has_synced "$1" && ! follows_member "$1"; then return 0; fi
     PRIMARY_INFO=''
@@ -198,7 +199,8 @@ watch_replica() {
     read_now
     BEGAN=$((NOW_MS / 1000)) WAITS_SINCE=$BEGAN
     while :; do
-        OWN_INFO='Connection refused'
+        read_now
+        OWN_INFO='Connection refused' LOOKED_AT=$NOW_MS
         if own_server_listens; then OWN_INFO=$(query "127.0.0.1,$PORT" INFO); fi
         read_now
         age=$((NOW_MS / 1000 - BEGAN))

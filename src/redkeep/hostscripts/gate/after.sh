@@ -172,6 +172,7 @@ fence_others() {
         sleep_for 1
     done
     rm -f gate.fences # from now on, any of those servers may become the primary
+    end_lost_primary
 }
 
 # was_promoted_later ADDRESS INFO: true if the operator has promoted that server, and it has started after our stop.

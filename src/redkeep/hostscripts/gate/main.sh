@@ -8,6 +8,7 @@
 # gate --judge N: runs after an event, for a running server; see bar/judge.sh.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
+# gate --replaces=FROM:ADDRESS N: runs when a command promotes this replica; see record_lost_primary.
 #
 # A crashed primary might come back with old data: a snapshot, an append-only file without its last writes, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
@@ -24,6 +25,7 @@
 #   gate.address  the last evidence that this machine is the member (address.sh)
 #   gate.waits    exists while the gate waits for other hosts, or for its address
 #   gate.mended   its time is that of the last repair of the append-only file
+#   gate.changed  when the server last wrote to that file, before such a repair
 #   gate.full     exists while such a repair waits for room; it is empty, because the disk is full
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
@@ -174,6 +176,10 @@ case $OPTION in
         [ ! -e gate.fences ] || fence_others
         ;;
     --judge) judge ;;
+    --replaces=*)
+        OPTION=${OPTION#*=}
+        record_lost_primary "${OPTION#*:}" "${OPTION%%:*}"
+        ;;
     --failover) abort_stuck_failover ;;
     --fence)
         query "127.0.0.1,$PORT" SCRIPT LOAD "$(promotion_mark "$(query "127.0.0.1,$PORT" INFO replication)")" >/dev/null

@@ -6,11 +6,16 @@
 HAS_OLD_FILES='-- redkeep: started with its old files'
 
 # record_lost_primary ADDRESS FROM: FROM is a Unix time up to which this server had all writes; 0 if unknown.
+# ADDRESS is empty if no server can return. A command and this host can both report one promotion; the later one counts.
 record_lost_primary() {
+    local file
     if ! lock_kept; then return; fi
     load_state
+    for file in kept/[0-9]*/awaits; do
+        if changed_within 60 "$file" && grep -qxF -- "$1" "$file"; then rm -rf "${file%/*}"; fi
+    done
     # The old primary can have confirmed writes until a moment after the election.
-    if record lost-primary $(($2 > 2 ? $2 - 2 : 0)) $(($(now) + 3)); then echo "$1" >"$RECORDED/awaits"; fi
+    if record lost-primary $(($2 > 2 ? $2 - 2 : 0)) $(($(now) + 3)) && [ -n "$1" ]; then echo "$1" >"$RECORDED/awaits"; fi
 }
 
 # end_lost_primary: deletes each such record whose old primary is back with its files.

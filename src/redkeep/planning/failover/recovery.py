@@ -47,16 +47,16 @@ def waits_in_cluster(view: NodeView) -> bool:
 def promotion_cost(desired: Desired, observed: Observed, replica: DesiredNode, primary: str) -> str:
     """Says what is lost if the replica replaces a primary that is down."""
     view = observed.views[replica.name]
+    stale = stale_note(observed, replica)
     cost = tr(
         "{replica} has {keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
         "{primary} comes back as a replica",
         replica=replica.name,
         keys=view.keys,
         source=tr(" from its own disk") if was_never_linked(view.info) else "",
-        until=data_age(observed, replica),
+        until="" if stale and stale.since else data_age(observed, replica),
         primary=primary,
     )
-    stale = stale_note(observed, replica)
     period = stale.text(replica.name) if stale else ""
     return joined(". ", filter(None, [period, cost, doubt(desired, observed, replica)]))
 

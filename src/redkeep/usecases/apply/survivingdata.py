@@ -21,6 +21,7 @@ from redkeep.planning.network.readdress import is_set_up
 from redkeep.run.context import Context
 from redkeep.run.session import Session
 from redkeep.run.steps.refill import admit
+from redkeep.run.steps.replication.lostprimary import note_lost_primary
 from redkeep.usecases.apply.risks import confirm_risk
 from redkeep.usecases.newerstore import Look, Stage, newer_in_store, take_from_store
 
@@ -120,6 +121,7 @@ class Store:
         copy = self._behind.pop(step.node, None)
         if copy and step.node in context.observed.views and not is_primary(context.observed, copy.node):
             await take_from_store(self.stage, deployment, state, context, copy)
+        await note_lost_primary(context, context.desired.node(step.node))
 
     async def refill(self, deployment: Session, state: State, context: Context, step: Step) -> None:
         node = context.desired.node(step.node)
@@ -170,7 +172,8 @@ def _copy(state: State, member: DesiredNode, promoted: str | None) -> str:
             node=best.name,
             keys=observed.views[best.name].keys,
         ) + data_age(observed, best)
-        return joined(". ", filter(None, [text, _too_stale(state, best), doubt(desired, observed, best)]))
+        later = _too_stale(state, best) or tr("Later writes are lost")
+        return joined(". ", filter(None, [text, later, doubt(desired, observed, best)]))
     if stopped := [node.name for node in shard if is_set_up(desired, observed, node)]:
         return tr("the files of {nodes} survive", nodes=listed(stopped))
     return tr("it is new")
