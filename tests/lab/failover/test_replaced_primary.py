@@ -30,16 +30,18 @@ def test_no_advice_gives_up_the_real_primary(fresh_lab, tmp_path):
     for host in others:
         lab.shut_down(host)
     lab.power_on(old)
-    eventually(lambda: site.run("status").text.index("PROBLEM: was replaced"), 180)
-    for command in (["check"], ["plan"], ["apply", "--yes"]):
+    eventually(lambda: site.run("status").text.index("was replaced by"), 180)
+    assert site.primaries() == []
+    for command in (["status"], ["check"], ["plan"], ["apply", "--yes"]):
         said = " ".join(site.run(*command).transcript.split())
         assert "was replaced by" in said, said
         assert "--lost" not in said, said
 
     (record,) = site.run.folder.glob(".redkeep/*/promoted.json")
     record.unlink()  # as on another computer
-    assert "might have been replaced" in site.run("status").text
-    assert "cannot be known" in site.run("check").text
+    for command in ("status", "check"):
+        said = " ".join(site.run(command).text.split())
+        assert ("until it learns whether" in said, "--lost" in said) == (True, False), said
     for host in others:
         lab.power_on(host)
     follow_advice(site)

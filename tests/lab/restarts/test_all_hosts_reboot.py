@@ -28,6 +28,7 @@ MODES = {
     "standalone": "mode: standalone\nreplicas: 2",
 }
 MODES |= {f"{name}+aof": f"{text}\npersistence: rdb+aof" for name, text in MODES.items()}
+MODES["cluster+cache"] = f"{MODES['cluster']}\neviction: allkeys-lru"
 
 
 def deploy(fresh_lab, folder, mode, engine, place="plain"):
@@ -87,7 +88,7 @@ def test_replicas_wait_for_a_primary_that_boots_last(fresh_lab, tmp_path):
         status = wait_for_the_wait(site, primary)
         assert [node["role"] for node in status["nodes"]].count("primary") == 0
         assert status["next_argv"][1] == "promote"
-        assert f"{primary}:6379 might return with newer data" in site.run("status").text
+        assert "may lack the writes after" in " ".join(site.run("status").text.split())
         site.run("apply", "--yes")  # it must not end the wait
         assert site.primaries() == []
         site.lab.power_on(primary)
@@ -118,8 +119,8 @@ def test_a_thin_tunnel_stays_up_until_the_replicas_have_every_write(fresh_lab, t
     )
 
 
-def test_the_wait_ends_in_a_cluster(fresh_lab, tmp_path):
-    site = deploy(fresh_lab, tmp_path, "cluster+aof", "redis")
+def test_the_wait_of_a_cache_ends_in_a_cluster(fresh_lab, tmp_path):
+    site = deploy(fresh_lab, tmp_path, "cluster+cache", "redis")
     lab, (absent, *others) = site.lab, HOSTS
     folder, setting = (
         "/etc/systemd/system.conf.d",

@@ -283,7 +283,7 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
 
 @pytest.mark.hosts
 def test_servers_that_cannot_save_are_not_said_to_refuse_the_sentinels(tmp_path):
-    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\n") as site:
+    with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\npersistence: rdb\n") as site:
         sentinels = [site.admin(port) for port in site.sentinels]
         for server in map(site.admin, reversed(site.servers)):
             resource.prlimit(server.info()["process_id"], resource.RLIMIT_FSIZE, (1, 1))

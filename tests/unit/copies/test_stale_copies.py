@@ -18,6 +18,7 @@ from redkeep.model.plan import Plan
 from redkeep.planning.backup.refill import Refill
 from redkeep.planning.edits.settings import is_set_by_host
 from redkeep.planning.failover.recovery import promotions
+from redkeep.planning.health.replaced import replacement
 from redkeep.run.steps.replication import lostprimary
 from redkeep.usecases import newerstore, promote
 from redkeep.usecases.apply import survivingdata
@@ -42,6 +43,10 @@ def waits(state="activating"):
     return change
 
 
+def starts(world):
+    facts(2, services={world.node(2).paths.unit: "activating"})(world)
+
+
 @table(("text", "changes", "says", "is_next"), [
     ("it was cut off", "sentinel off linked down", [stale()], PERIOD, True),
     ("in a Cluster", "cluster down replica", [stale()], PERIOD, True),
@@ -53,12 +58,22 @@ def waits(state="activating"):
     ("it was replaced", "standalone off down off", [waits(), observed(promoted="h1:6379")], "was replaced by h1", False),
     ("it was stopped since", "standalone off down off", [waits("inactive")], None, False),
     ("its successor is back", "standalone primary down off", [waits()], None, False),
+    ("another server starts", "standalone off down down", [waits(), starts], None, False),
     ("no majority", "sentinel off primary off", [entries(names=1), REFUSES], "refuses writes", True),
 ])  # fmt: skip
 def test_status_gives_one_command(text, changes, says, is_next, monkeypatch):
     remedies = [remedy for _, remedy in promotions(*World(monkeypatch, text, changes).pair)]
     assert [says in str(remedy) for remedy in remedies] == [True] * bool(says)
     assert [advised(remedy.advice.text) is not None for remedy in remedies] == [is_next] * bool(says)
+
+
+@table(("changes", "answer"), [
+    ("this computer has promoted another", [observed(promoted="h1:6379")], "no"),
+    ("another computer may have", [], "unknown"),
+])  # fmt: skip
+def test_nobody_is_advised_to_give_up_a_possible_successor(changes, answer, monkeypatch):
+    world = World(monkeypatch, "standalone off down off", [waits(), *changes])
+    assert replacement(*world.pair).answer == answer
 
 
 @table(("name", "changes", "expected"), [

@@ -232,17 +232,18 @@ def waiting_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the former primary that waits at its gate for servers that might have replaced it."""
     if any(is_primary(observed, node) for node in desired.all_servers):
         return None
+    written = {}
     for node in desired.servers:
         facts = observed.facts.get(node.host)
-        is_waiting = facts and node.paths.name in facts.awaiting_promotion and node.name not in observed.views
-        if (
-            is_waiting
-            and facts
-            and facts.services.get(node.paths.unit) != "inactive"
-            and silent_copies(desired, observed, node)
-        ):
-            return node
-    return None
+        if facts is None or node.name in observed.views or facts.services.get(node.paths.unit) == "inactive":
+            continue
+        if node.paths.name in facts.awaiting_promotion:
+            written[node.name] = facts.awaiting_promotion[node.paths.name]
+        elif facts.services.get(node.paths.unit) == "activating":  # its start can end the wait
+            return None
+    # Two can wait for a third. The one with the later writes has replaced the other.
+    last = max(written, key=lambda name: (name == observed.promoted, written[name]), default=None)
+    return desired.node(last) if last and silent_copies(desired, observed, desired.node(last)) else None
 
 
 def replaced_by(observed: Observed, former: DesiredNode) -> str:

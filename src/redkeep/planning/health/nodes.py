@@ -132,6 +132,8 @@ def _why_silent(node: DesiredNode, view: Unreachable, desired: Desired, observed
     if host and view.refused and (kind := LockHolder.read(host.lock_holder).kind) in ("restart", "update"):
         fact = tr("it is stopped while `{command}` runs", command=kind)
         return because(": " + fact, Advice(tr("Wait for that command")))
+    if host and node.paths.name in host.awaiting_majority:
+        return because(": " + tr("it waits for other hosts"), Advice(tr("Start these hosts")))
     if host and not is_started(node, desired.hosts[node.host], host):
         return because(": " + view.reason, Advice(tr("To start it"), Run("apply")))
     return because(": " + view.reason, for_the_fix())

@@ -12,16 +12,18 @@ from redkeep.model.health import (
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
+from redkeep.planning.failover.recovery import replaced_by, waiting_primary
 
 
 def replacement(desired: Desired, observed: Observed) -> Condition | None:
     """Returns a condition that answers "no" or "unknown", or ``None`` if nothing suggests a replacement."""
     primaries = [(node, view) for node, view in desired.answering_servers(observed) if view.role == "primary"]
-    if desired.spec.mode == "cluster" or len(primaries) != 1:
+    waiting = waiting_primary(desired, observed)
+    if desired.spec.mode == "cluster" or not (waiting or len(primaries) == 1):
         return None
-    ((primary, view),) = primaries
+    primary = waiting or primaries[0][0]
     name = tr("the primary has not been replaced")
-    followers = [desired.at(replica.address) for replica in view.replicas]
+    followers = [desired.at(replica.address) for _, view in primaries for replica in view.replicas]
     if observed.promoted == primary.name or all(n == primary or n in followers for n in desired.all_servers):
         return None
     if observed.promoted in observed.nodes.keys() - observed.views.keys():
@@ -32,6 +34,9 @@ def replacement(desired: Desired, observed: Observed) -> Condition | None:
             new=observed.promoted,
         )
         advice = Advice(tr("Keep applications away from it, and start {new}", new=observed.promoted))
+        if waiting:
+            fact = replaced_by(observed, waiting)
+            advice = Advice(tr("Start the host of {new}", new=observed.promoted))
         return Condition("writes", name, "no", "primary-replaced", fact, (advice,), by_hand=True)
     absent = [node.name for node in desired.servers if node.host not in observed.facts]
     is_certain = may_resume(
