@@ -29,6 +29,7 @@ ENGINES = {"redis": "{flavor: redis, source: package}", "valkey": "{flavor: valk
 ENGINES["redis8"] = "{flavor: redis, source: bundled}"
 WAIT_SECONDS = 50
 TAG = hash_tag(0)
+CACHE = "eviction: allkeys-lru\n"
 
 
 class Outage:
@@ -118,13 +119,21 @@ def host_of(node):
 
 @pytest.mark.safety
 def test_a_replica_without_an_offset_beats_an_older_one(fresh_lab, tmp_path):
-    outage = Outage(Site.at(fresh_lab(HOSTS), tmp_path), "sentinel", "rdb+aof", "redis", wait=60)
-    primary, older, newer = older_and_newer(outage)
-    status = until(lambda: (status := outage.site.status())["waits"] and status)
-    assert status["next_argv"][1:3] == ["promote", newer]
-    (wait,) = status["waits"]
-    assert (wait["start"], wait["best"], wait["rival"]) == ([host_of(primary)], newer, "")
+    outage = Outage(Site.at(fresh_lab(HOSTS), tmp_path), "sentinel", "rdb+aof", "redis", wait=1)
+    _, older, newer = older_and_newer(outage)
+    until(lambda: f"{newer} may lack the writes" in outage.text("status"))
+    assert outage.site.status()["next_argv"][1:3] == ["promote", newer]
     assert f"{newer} has newer data than {older}" in outage.text("promote", older, "--yes")
+    assert outage.primary() is None  # no running host knows when the primary has stopped
+    outage.site.run("promote", newer, "--yes").ok()
+    until(lambda: outage.keys(older) == outage.acknowledged, seconds=90)
+
+
+def test_a_cache_elects_the_newer_replica_after_its_wait(fresh_lab, tmp_path):
+    outage = Outage(Site.at(fresh_lab(HOSTS), tmp_path), "sentinel", "rdb+aof", "redis", more=CACHE, wait=60)
+    primary, older, newer = older_and_newer(outage)
+    (wait,) = until(lambda: outage.site.status()["waits"])
+    assert (wait["start"], wait["best"], wait["rival"]) == ([host_of(primary)], newer, "")
     assert until(outage.primary, seconds=150) == newer
     until(lambda: outage.keys(older) == outage.acknowledged, seconds=90)
 
@@ -132,7 +141,7 @@ def test_a_replica_without_an_offset_beats_an_older_one(fresh_lab, tmp_path):
 def test_the_phone_says_which_host_to_start_and_by_when(fresh_lab, tmp_path):
     with alerted(fresh_lab(HOSTS), tmp_path) as phone:
         phone.site.run.environment |= phone.urls
-        outage = Outage(phone.site, "cluster", "rdb+aof", "valkey", more=ALERTS, wait=270)
+        outage = Outage(phone.site, "cluster", "rdb+aof", "valkey", more=CACHE + ALERTS, wait=270)
         phone.look()
         primary, _, newer = older_and_newer(outage)
         messages = []

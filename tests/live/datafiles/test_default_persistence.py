@@ -51,7 +51,7 @@ def test_the_next_apply_gives_a_released_deployment_the_append_only_file(site: S
     words = " ".join(site.run("status").ok().stdout.split())
     assert "Redkeep was upgraded" in words
     assert "append-only file" in words
-    site.run("rotate", "replication", "--yes").ok()
+    assert "redkeep apply" in site.run("rotate", "replication", "--yes").stderr
     assert site.admin(site.port).info()["aof_enabled"] == 0, "only apply makes this edit"
 
     assert "persistence: rdb -> rdb+aof" in site.run("plan").ok().stdout
