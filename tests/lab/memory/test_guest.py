@@ -18,9 +18,9 @@ def test_a_second_init_does_not_rewrite_the_first_deployment(fresh_lab, tmp_path
     lab = fresh_lab(["a11"], layers=["redis"])
     first, second = Site.at(lab, tmp_path / "first"), Site.at(lab, tmp_path / "second")
 
-    def init(site, *options, more=""):
+    def init(site, *options, port=7000, more=""):
         host = ("--host", f"a11={lab['a11'].ssh}")
-        site.run("init", "--force", "--mode", "standalone", "--port", "7000", *host, *options).ok()
+        site.run("init", "--force", "--mode", "standalone", "--port", str(port), *host, *options).ok()
         site.run.write(site.run.file.read_text() + ENGINE + more)
 
     init(first, more="backup: {to: /srv/backups, every: 1h}\n")
@@ -35,7 +35,7 @@ def test_a_second_init_does_not_rewrite_the_first_deployment(fresh_lab, tmp_path
     init(second, more="\n".join(re.findall("`(.*?)`", ways.partition("If you lack")[2])))
     assert second.apply()["changed"] is False
 
-    init(second, "--name", "blog", "--port", "7001")
+    init(second, "--name", "blog", port=7001)
     second.apply()
     stays = first.run("destroy", "--delete-data", "--yes", "--json").ok().json["stays"]
     assert stays == {

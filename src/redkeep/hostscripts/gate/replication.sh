@@ -147,7 +147,7 @@ has_witness() {
     if [ -n "$SENTINELS" ]; then
         ! has_rebooted || sentinels_are_witnesses
     else
-        $STILL_FOLLOWED || { ! has_rebooted && [ "${K_STOPPED:-0}" -ge $(($(now) - SECONDS - 30)) ]; }
+        $STILL_FOLLOWED || { ! has_rebooted && [ "$(larger "${K_STOPPED:-0}" "$NEWEST")" -ge $(($(now) - SECONDS - 30)) ]; }
     fi
 }
 
