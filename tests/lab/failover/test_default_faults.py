@@ -93,6 +93,8 @@ def test_a_replica_that_was_cut_off_waits_for_the_owner_and_gets_the_stored_writ
     until(
         lambda: deployment.ask(primary, "INFO")["slave0"]["lag"] >= 20, seconds=30
     )  # it then takes the backups
+    # The primary uploads in its second run. One that has begun before does not count.
+    lab.exec(host_of(primary), f"systemctl stop 'redkeep-{NAME}-backup-writes.*'")
     stored = time.time() - 3
     look_in_lab(lab, [host_of(primary)], NAME, "backup-writes")
     lab.power_cut(host_of(primary))
@@ -178,6 +180,7 @@ def test_writes_of_a_host_that_the_owner_gives_up_get_a_notice(deploy, shape):
     lab.network.cut_pair(host_of(primary), host_of(replica))
     time.sleep(LIMIT + 5)
     lab.power_cut(host_of(primary))
+    lab.network.heal_pair(host_of(primary), host_of(replica))
     lab.reinstall(host_of(primary))
     deployment.site.trust_keys()
     deployment.accepted.append(deployment.site.run("apply", "--lost", host_of(primary), "--yes").ok().stdout)
