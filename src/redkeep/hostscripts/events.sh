@@ -13,7 +13,8 @@ DUE_SECONDS=60
 # A replica can fall behind with a working link, which is no event. It then gets all that the link can carry. So a server
 # that gets more than a quarter of 1 Mbit/s is looked at with each tick of the timer.
 BUSY_BYTES_A_SECOND=30000
-LOG_EVENTS='Connection with .* lost|FAIL message received|as failing|Clear FAIL state'
+LOG_EVENTS='Connection with .* lost|sync: Finished with success|Successful partial resynchronization|'
+LOG_EVENTS+='FAIL message received|as failing|Clear FAIL state'
 declare -A GATES=() PENDING=()
 
 # read_log_event NODE: sets EVENT to a digest of the last event in the server's log. Its user could put anything there.

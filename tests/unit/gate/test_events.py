@@ -35,6 +35,7 @@ def look(tmp_path):
         ("* Background saving terminated with success", False),
         ("* Connection with master lost.", True),
         ("* Connection with replica 10.0.0.2:6379 lost.", True),
+        ("* MASTER <-> REPLICA sync: Finished with success", True),
         ("* FAIL message received from a about b", True),
     ],
 )

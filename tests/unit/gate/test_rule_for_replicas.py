@@ -142,6 +142,19 @@ def test_a_promoted_replica_notes_what_a_silent_primary_may_have_had(primary, is
     assert [f"reason=lost-primary\nfrom={NOW - 10}\n" in text for text in records] == [True] * is_noted
 
 
+@table(("replies", "is_noted"), [
+    ("its host is silent", {}, True),
+    ("it answers", peers(server(of=ME)), False),
+    ("it has handed over before its host stopped", {f"{OWN}-SCRIPT-EXISTS": "1"}, False),
+])  # fmt: skip
+def test_so_does_one_that_was_elected_before_its_host_looked(replies, is_noted, tmp_path):
+    primary = {f"{OWN}-INFO": server("master", run_id="own")}
+    result = watch(tmp_path, primary | replies, {"gate.followed": (f"{ONE}\n", 30)})
+    records = [file.read_text() for file in result.data.glob("kept/2*/record")]
+    assert [f"reason=lost-primary\nfrom={NOW - 36}\n" in text for text in records] == [True] * is_noted
+    assert not (result.data / "gate.followed").exists()
+
+
 @table(("replies", "stays"), [
     ("it is away", {}, True),
     ("it was only cut off", peers(info(uptime_in_seconds=500)), False),

@@ -9,7 +9,7 @@ judge() {
     end_lost_primary
     while own_server_listens; do
         info=$(query "127.0.0.1,$PORT" INFO)
-        if field_is role master "$info" && [ ! -e gate.stale ]; then
+        if field_is role master "$info" && [[ ! -e gate.stale && ! -e gate.followed ]]; then
             if [[ $MODE != sentinel || -z ${WATCHED-} ]]; then return; fi
             if judge_primary "$info" && has_events; then return; fi
         else

@@ -147,6 +147,7 @@ judge_replica() {
     read_missing
     if is_in_sync "$1" || { [ -z "${WATCHED-}" ] && has_synced "$1"; }; then
         LOST_PRIMARY=''
+        if [ -n "${WATCHED-}" ]; then { echo "$primary" >gate.followed; } 2>/dev/null; fi
         ! $IS_BARRED || [ "$MODE" = cluster ] || ! would_replace_primary "$1" $((NOW_MS / 1000 - WAITS_SINCE))
         return
     fi
@@ -252,10 +253,25 @@ watch_frozen() {
     note_offset "$FOLLOWED"
 }
 
+# note_succession: records what a primary may have had that does not answer. An election can be faster than the first
+# look at it. Then gate.followed has that primary, and the time of the last look at which our server was in sync.
+note_succession() {
+    local since
+    if [ -n "$LOST_PRIMARY" ]; then
+        since=$(print_second "$HEARD_AT")
+    elif [ -s gate.followed ] && read -r LOST_PRIMARY <gate.followed && is_peer "$LOST_PRIMARY" &&
+        is_silent "$(QUERY_SECONDS=1 query "$LOST_PRIMARY" INFO)"; then
+        since=$(($(stat -c %Y gate.followed) - LOSS_LIMIT / 2))
+    else
+        return
+    fi
+    if has_script "127.0.0.1,$PORT" "$(handover_mark "$(field master_replid2 "$OWN_INFO")")"; then return; fi
+    (record_lost_primary "$LOST_PRIMARY" "$since")
+}
+
 end_as_primary() {
     if $IS_BARRED || [ -n "$IS_STARTING" ] || [ -e gate.stale ]; then lift_bar; fi
-    if [ -n "$LOST_PRIMARY" ] && has_keys "$OWN_INFO" && ! is_cache; then
-        (record_lost_primary "$LOST_PRIMARY" "$(print_second "$HEARD_AT")")
-    fi
+    if has_keys "$OWN_INFO" && ! is_cache; then note_succession; fi
+    if [ -e gate.followed ]; then rm -f gate.followed; fi
     forget_stale
 }

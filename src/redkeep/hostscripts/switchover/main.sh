@@ -22,6 +22,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include lib/client.sh
 #include lib/copies.sh
 #include lib/admin.sh
+#include lib/marks.sh
 #include lib/readers.sh
 
 # The time for an election.
@@ -30,12 +31,18 @@ STEP_SECONDS=8
 OBSTACLE=
 # The value of SECONDS just before this server became a replica for the Sentinels' failover.
 FENCED_AT=
+# This server's replication ID as the primary.
+HISTORY=
 
 log() { echo "switchover: $*" >&2; }
 
 # finish MESSAGE: this server is a replica. Waiting writers now get an error, and look up the new primary.
 finish() {
     end_pause
+    if [ -n "$HISTORY" ]; then # or the successor would report a loss once this host is off
+        set_targets "$PEERS"
+        QUERY_SECONDS=1 query_all SCRIPT LOAD "$(handover_mark "$HISTORY")"
+    fi
     log "$*"
     exit 0
 }
@@ -150,6 +157,7 @@ if ! QUERY_SECONDS=5 is_primary; then # a slow disk can hold a server for second
     fi
     exit 0
 fi
+HISTORY=$(field master_replid "$OWN_INFO")
 QUERY_SECONDS=1
 "switchover_$MODE"
 if [ -n "${STAYS-}" ]; then stay "$OBSTACLE"; fi
