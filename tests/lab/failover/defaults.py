@@ -73,7 +73,7 @@ class Deployment:
             more += f"endpoint: {{port: {ENDPOINT_PORT}, hosts: [{', '.join(self.data_hosts)}]}}\n"
         self.file.write_text(self.file.read_text() + more)
         assert self.site.apply()["verified"]["ok"]
-        self.access = self.site.access()
+        self.access = dict(self.site.access())
         urls = self.site.run("url", "--user", "admin", "--reveal", "--json").ok().json
         self.admin = {"username": urls["user"], "password": urls["password"]}
         nodes = self.site.status()["nodes"]
