@@ -16,7 +16,10 @@ _START_BYTES = 1 << 16
 #: Says whether a file that begins with this text is of the kind. ``None`` if the option overwrites no file.
 type Kind = Callable[[str], object] | None
 
-_PAGE = re.compile(r"\A\W*<(!doctype html|html)", re.IGNORECASE).search
+#: The beginning of ``reports/page.html``. The owner's own pages are another kind.
+_PAGE = re.compile(
+    r"<!doctype html><html lang=[\w-]+><head><meta charset=utf-8><meta name=viewport content='"
+).match
 _DEPLOYMENT = re.compile(r"""^(\{.*)?["']?(mode|hosts)\b""", re.IGNORECASE | re.MULTILINE).search
 
 

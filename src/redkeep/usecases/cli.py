@@ -21,13 +21,14 @@ from redkeep.install import bundled
 from redkeep.messages import tr
 from redkeep.model.advice import Run
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.engine.commands import commands_in
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.derive import State
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.failover.confirmedprimaries import confirmed_primaries
-from redkeep.planning.hostfiles.acl import ADMIN, APP
+from redkeep.planning.hostfiles.acl import ADMIN, APP, is_closed
 from redkeep.run.fleet import Fleet
 from redkeep.run.observing import current_state
 from redkeep.run.opening import open_for_look
@@ -104,6 +105,9 @@ async def cli(
                     )
                 )
             )
+        if user == "admin" and _is_locked_out(state, node) and _may_write(command):
+            emit(Note(tr("A migration or a restore is going to replace these keys, so writes are refused.")))
+            user = "app"
         password = deployment.secrets.app if user == "app" else deployment.secrets.admin
         options = ["--user", APP if user == "app" else ADMIN] if password else []
         if account:
@@ -147,6 +151,17 @@ async def cli(
             if process.stdout:
                 await print_readable(process.stdout, sys.stdout)
             return await process.wait()
+
+
+def _is_locked_out(state: State, node: DesiredNode) -> bool:
+    view = state.observed.views.get(node.name)
+    return view is not None and any(map(is_closed, view.acl))
+
+
+def _may_write(command: Sequence[str]) -> bool:
+    """A session, an option of the client and an unknown command can all write."""
+    named = commands_in(command[0].lower()) if command else frozenset()
+    return not named or not named.isdisjoint(commands_in("@write") | commands_in("@scripting"))
 
 
 async def _client_program(spec: Spec, emit: Emit) -> str:

@@ -38,6 +38,8 @@ def test_a_copy_refuses_writes_until_the_cut_over(end, tmp_path):
             assert writers(site, logins) == set()
             assert site.client().get("shop:1") == b"x"
             assert "refuses their writes until the cut-over" in site.run("status").ok().text
+            assert "NOPERM" in site.run("cli", "SET", "early", "1").stdout
+            assert "maxmemory" in site.run("cli", "CONFIG", "GET", "maxmemory").stdout
             # Not READONLY, which a failover would end.
             with pytest.raises(redis.exceptions.NoPermissionError):
                 site.app(site.password(), site.servers[1]).set("shop:new", 1)

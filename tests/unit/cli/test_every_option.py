@@ -5,6 +5,7 @@ import re
 import stat
 from collections.abc import Iterator
 from contextlib import nullcontext
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -32,7 +33,7 @@ FOLDERS = {
         "lock_output refuses a folder that has other files",
     ),
 }
-PAGE = "<!doctype html><html lang=en><head>"
+PAGE = (files("redkeep.cli") / "reports/page.html").read_text().replace("{{lang}}", "en")
 DEPLOYMENT = "name: shop\nmode: standalone\nhosts: [local]\n"
 
 
@@ -110,6 +111,7 @@ def test_no_option_overwrites_a_file_of_another_kind(parsed, option: str, tmp_pa
     [
         ("drill --html", "", PAGE.encode(), True),
         ("drill --html", "", b"", True),
+        ("keys --html", "", b"<!doctype html><html>my site</html>", False),
         ("drill --html", "", DEPLOYMENT.encode(), False),
         ("init --file", "", DEPLOYMENT.encode(), True),
         ("init --file", "", DEPLOYMENT.title().encode("utf-16"), True),

@@ -32,6 +32,7 @@ def promote(
     no majority can vote. The replica first gets the newer writes that the backup store has. Writes that only the old
     primary has are missing afterwards.
     The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
+    --yes also accepts that applications need the new address.
     """
     spec = load_spec(file)
     from redkeep.backup.refill import fetch, look, stage

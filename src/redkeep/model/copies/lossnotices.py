@@ -33,7 +33,7 @@ _REASONS = {
     "former-primary": tr("{node} was the primary, and its data was then replaced by that of another server"),
     "replica": tr("{node} copied the data of a primary that may have had fewer writes"),
     "damaged": tr("{node} had files that were cut off or damaged"),
-    "rollback": tr("{node} started as the primary from files that lack its last writes"),
+    "rollback": tr("{node} started as the primary from files that may lack its last writes"),
     "lost-primary": tr("{node} took over from a primary whose host does not answer"),
 }
 
