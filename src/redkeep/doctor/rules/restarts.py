@@ -176,7 +176,11 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         if node.host in moved and (facts := checkup.facts_of(node)) and facts.awaiting_address:
             continue  # the rule address-changed reports it
-        remedy = checkup.load_remedies.get(node.name)
+        remedy, facts = checkup.load_remedies.get(node.name), checkup.facts_of(node)
+        wait = checkup.promotions.get(node.name)
+        if wait and not remedy and facts and str(node.address.port) in facts.awaiting_promotion:
+            yield FindingDraft(node.name, wait.problem, (tr("start the other hosts"), *remedy_fix(wait)))
+            continue
         if remedy and remedy.command != Run("check"):
             yield FindingDraft(node.name, remedy.problem, remedy_fix(remedy))
             continue

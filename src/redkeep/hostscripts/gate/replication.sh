@@ -156,7 +156,7 @@ wait_for_hosts() {
     local kind=majority
     if [ -n "${2-}" ] && [ -z "$AHEAD" ] && ! $EMPTY; then kind="successor $NEWEST"; fi # no running server has more than our files
     echo "$kind" >gate.waits # for hosts/facts/host.py
-    delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
+    delay_start 0.2 "$1; start the other hosts, or do what redkeep status advises, $ANYWAY"
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
 }
 

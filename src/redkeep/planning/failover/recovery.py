@@ -161,7 +161,8 @@ def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNo
             node=former.name,
             others=either(silent_copies(desired, observed, former)),
         )
-        action, form = tr("start it as the primary"), tr("{cost}. To accept that, and {action}")
+        action = tr("start {node} as the primary", node=former.name)
+        form = tr("{cost}. To accept that, and {action}")
         command, known = Run("promote", former.name), replaced_by(observed, former)
         if known:  # starting that server's host loses nothing
             command = command.conditional
