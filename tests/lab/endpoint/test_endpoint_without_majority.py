@@ -154,4 +154,5 @@ def test_the_last_sentinel_does_not_list_itself(fresh_lab: LabFactory, tmp_path:
         site.lab.power_cut(host)
     follow_advice(site, survivor)
     peers = site.run("cli", f"{survivor}:26379", "SENTINEL", "SENTINELS", "shop").ok().stdout
-    assert {host for host in SERVERS if site.lab[host].private in peers} == set(SERVERS) - {survivor}
+    # It has forgotten the others too, or its host would keep the primary from confirming writes.
+    assert {host for host in SERVERS if site.lab[host].private in peers} == set()
