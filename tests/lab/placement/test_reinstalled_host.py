@@ -29,7 +29,8 @@ def test_replicas_replace_the_two_primaries_of_a_reinstalled_host(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    site.write("mode: cluster\nreplicas: 1\nengine: {source: package}")
+    # That host had the majority, so no other one knows until when it has confirmed writes.
+    site.write("mode: cluster\nreplicas: 1\nengine: {source: package}\naccept_risk: [lost-writes]")
     site.apply()
     replica = next(n["name"] for n in site.status()["nodes"] if (n["host"], n["role"]) == ("a12", "replica"))
     site.run("switchover", "--to", replica, "--yes").ok()
