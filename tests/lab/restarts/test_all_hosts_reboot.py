@@ -136,7 +136,7 @@ def test_the_wait_of_a_cache_ends_in_a_cluster(fresh_lab, tmp_path):
         boot_all(lab, dict.fromkeys(others, 0))
         booted, count = time.monotonic(), writer.count()
         until(lambda: f"End the wait for {absent}:6379" in site.run("status").text, seconds=30)
-        assert "at most five minutes" in site.run("check").text
+        assert "Next: redkeep promote" in site.run("check").text
         assert writer.count() == count
         until(lambda: writer.count() > count, seconds=400)
         print(f"writes {time.monotonic() - booted:.0f} s after the boot")
