@@ -241,6 +241,7 @@ async def test_promote_believes_the_proxies_and_a_new_look(text, changes, answer
         calls.skip(promote, wait_to_end=Stub())
         observed(nodes={})(world)
     deployment, state = session(world, promote)
+    world.skip(promote, "note_lost_primary")
     monkeypatch.setattr(promote.promotion, "save", lambda *_: world.record("save"))
     calls.skip(promote.promotion, sentinel_epochs=[3])
     calls.skip(promote, reachable_proxies=[], newer_in_store=StoreNews())
