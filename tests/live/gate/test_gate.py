@@ -485,7 +485,7 @@ def test_sentinel_primary_waits_while_the_other_hosts_are_down(
     # only the Sentinel on the primary's host runs, and has just started
     deployment.start(installed.server, count=1)
     gate = old.start_gate()
-    until(lambda: "--lost" in old.journal)
+    until(lambda: "start the other hosts" in old.journal)
     assert gate.poll() is None, old.journal
     # all hosts are back, and recovery needs no operator
     deployment.kill()
