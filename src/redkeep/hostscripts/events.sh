@@ -4,17 +4,47 @@
 # when no gate runs any more, so in a healthy deployment it ends at once.
 #
 # events always: for a host without a Sentinel, whose timer is the only source of events.
+# events --level N: true if that replica has all that its primary has. It costs a fraction of a gate's look.
 #
 # N/judged has the second of this boot at which the last gate began, and a digest of the last event in the log.
-# N/grown has such a second, and the size that the append-only file had then.
+# N/compared has the second at which the last job for that server ended.
+# shellcheck disable=SC2034,SC2153,SC2329 # lib/ has variables and functions that this script does not use
+#include lib/client.sh
+
+# is_level: a replica can fall behind with a working link. That is no event, and shows in none of its files.
+is_level() {
+    local primary theirs own history offset pause
+    if ! read -r primary <gate.followed || ! is_peer "$primary" || ! own_server_listens; then return 1; fi
+    theirs=$(QUERY_SECONDS=1 query "$primary" INFO replication)
+    if ! field_is role master "$theirs" || ! read_field master_replid "$theirs"; then return 1; fi
+    history=$VALUE
+    read_number master_repl_offset "$theirs" || return
+    offset=$VALUE
+    for pause in 0.2 ''; do # the reply can overtake the last writes
+        own=$(QUERY_SECONDS=1 query "127.0.0.1,$PORT" INFO replication)
+        if ! field_is master_link_status up "$own" || ! field_is master_replid "$history" "$own"; then return 1; fi
+        if read_number slave_repl_offset "$own" && [ "$VALUE" -ge "$offset" ]; then
+            echo "$primary" >gate.followed # for its time
+            return
+        fi
+        if [ -n "$pause" ]; then sleep $pause; fi
+    done
+    return 1
+}
+
+if [ "${1-}" = --level ]; then
+    NODE=$2
+    load_settings --level
+    cd "$NODE/data" && is_level 2>/dev/null
+    exit
+fi
+
 BASE=${BASH_SOURCE[0]%/*/*}
 # A server whose last look is older gets one, whatever has started this script.
 DUE_SECONDS=60
-# A replica can fall behind with a working link, which is no event. It then gets all that the link can carry. So a server
-# that gets more than a quarter of 1 Mbit/s is looked at with each tick of the timer.
-BUSY_BYTES_A_SECOND=30000
 LOG_EVENTS='Connection with .* lost|sync: Finished with success|Successful partial resynchronization|'
 LOG_EVENTS+='FAIL message received|as failing|Clear FAIL state'
+# PENDING is "judge", or "compare" for a node that needs a gate only if it is no replica level with its primary.
 declare -A GATES=() PENDING=()
 
 # read_log_event NODE: sets EVENT to a digest of the last event in the server's log. Its user could put anything there.
@@ -25,32 +55,37 @@ read_log_event() {
     EVENT=$(timeout 2 tail -c 16K "$log" | grep -aE "$LOG_EVENTS" | tail -n 1 | cksum)
 }
 
-# is_busy NODE SECOND: true if the append-only file has grown fast since the last call, or was replaced.
-is_busy() {
-    local last=0 before=0 size
-    if [ -s "$1/grown" ]; then read -r last before <"$1/grown"; fi
-    if (($2 >= last && $2 - last < 2)); then return 1; fi
-    size=$(exec du -cb "$1"/data/appendonly* 2>/dev/null)
-    size=${size##*$'\n'} size=${size%%[!0-9]*}
-    { echo "$2 ${size:=0}" >"$1/grown"; } 2>/dev/null
-    ((size < before || size - before > ($2 - last) * BUSY_BYTES_A_SECOND))
+# read_uptime: sets UP to the second of this boot, without starting a process.
+read_uptime() {
+    read -r UP _ </proc/uptime
+    UP=${UP%.*}
+}
+
+# note_replica NODE: a replica is compared at each tick of the timer. Its server may log that, which starts this script.
+note_replica() {
+    local last=0
+    if [[ ! -e $1/data/gate.followed || -n ${GATES[$1]-}${PENDING[$1]-} ]]; then return; fi
+    if [ -s "$1/compared" ]; then read -r last <"$1/compared"; fi
+    if ((UP < last || UP - last >= 2)); then PENDING[$1]=compare; fi
 }
 
 # note_events NODE: adds the node to PENDING if its log has a new event, or if its look is due.
 note_events() {
-    local up last=0 seen=''
+    local last=0 seen=''
     if [ -s "$1/judged" ]; then read -r last seen <"$1/judged"; fi
-    read -r up _ </proc/uptime
-    up=${up%.*}
-    if [ -z "${GATES[$1]-}" ]; then
-        if is_busy "$1" "$up" || ((up < last || up - last >= DUE_SECONDS)); then PENDING[$1]=yes; fi
-    fi
-    if [ -z "${PENDING[$1]-}" ] && [ "$1/judged" -nt "$1/data/server.log" ]; then return; fi
+    if [ -z "${GATES[$1]-}" ] && ((UP < last || UP - last >= DUE_SECONDS)); then PENDING[$1]=judge; fi
+    if [ "${PENDING[$1]-}" != judge ] && [ "$1/judged" -nt "$1/data/server.log" ]; then return; fi
     read_log_event "$1"
     # A former primary that returns ends a notice (keep/lostprimary.sh).
-    if [ "$EVENT" != "$seen" ] || compgen -G "$1/data/kept/*/awaits" >/dev/null; then PENDING[$1]=yes; fi
-    if [ -n "${PENDING[$1]-}" ]; then last=$up; fi
+    if [ "$EVENT" != "$seen" ] || compgen -G "$1/data/kept/*/awaits" >/dev/null; then PENDING[$1]=judge; fi
+    if [ "${PENDING[$1]-}" = judge ]; then last=$UP; fi
     { echo "$last $EVENT" >"$1/judged"; } 2>/dev/null
+}
+
+# run_gate NODE KIND: KIND is a value of PENDING.
+run_gate() {
+    if [[ $2 == compare && -e $1/data/gate.followed ]] && "$BASH" "$SELF" --level "$1"; then return; fi
+    exec "$BASH" "$BASE/bin/gate" --judge "$1"
 }
 
 # start_gates: true while a gate runs. An event that comes meanwhile gets a gate of its own afterwards.
@@ -59,13 +94,13 @@ start_gates() {
     for node in "${NODES[@]}"; do
         if [ -n "${GATES[$node]-}" ] && ! kill -0 "${GATES[$node]}" 2>/dev/null; then
             wait "${GATES[$node]}"
-            if [ $? = 75 ]; then PENDING[$node]=yes; fi # READ_SETTINGS_AGAIN in bar/replica.sh
+            if [ $? = 75 ]; then PENDING[$node]=judge; fi # READ_SETTINGS_AGAIN in bar/replica.sh
+            { echo "$UP" >"$node/compared"; } 2>/dev/null
             GATES[$node]=''
         fi
         if [[ -z ${GATES[$node]-} && -n ${PENDING[$node]-} ]]; then
-            PENDING[$node]=''
-            "$BASH" "$BASE/bin/gate" --judge "$node" &
-            GATES[$node]=$!
+            run_gate "$node" "${PENDING[$node]}" &
+            GATES[$node]=$! PENDING[$node]=''
         fi
         if [ -n "${GATES[$node]-}" ]; then is_running=true; fi
     done
@@ -76,17 +111,19 @@ NODES=()
 for node in "$BASE"/[0-9]*; do
     if [[ -e $node/conf/gate.env && -e $node/data/start.conf && ! -e $node/moving ]]; then NODES+=("$node"); fi
 done
-for_all=${1-}
+for_all=${1:+compare}
 exec 3<> <(:) # nothing is ever written to it, so `read` sleeps without a process
 while :; do
     for file in "$BASE"/sentinel-*/data/event; do
         if [ ! -e "$file" ]; then continue; fi
         rm -rf "$file"
-        for_all=yes
+        for_all=judge
     done
+    read_uptime
     for node in "${NODES[@]}"; do
-        if [ -n "$for_all" ]; then PENDING[$node]=yes; fi
+        if [ -n "$for_all" ]; then PENDING[$node]=$for_all; fi
         note_events "$node"
+        note_replica "$node"
     done
     for_all=''
     if ! start_gates; then exit 0; fi

@@ -215,13 +215,15 @@ def test_a_cluster_elects_no_replica_that_was_cut_off(deploy):
     judge(deployment)
 
 
-def test_a_replica_that_has_fallen_behind_on_a_thin_link_is_not_elected(deploy):
+@pytest.mark.parametrize("count", [50, 1], ids=["many-values", "one-value"])
+def test_a_replica_that_has_fallen_behind_on_a_thin_link_is_not_elected(deploy, count):
+    """While one large value arrives, the replica's files do not grow."""
     deployment = deploy("witness")
     lab, (primary, replica) = deployment.lab, deployment.roles()
     lab.network.limit_private_too()
     lab.network.limit(1)
-    for number in range(50):  # 40 s of that link
-        deployment.ask(primary, "SET", f"bulk{number}", os.urandom(100_000))
+    for number in range(count):  # 40 s of that link
+        deployment.ask(primary, "SET", f"bulk{number}", os.urandom(5_000_000 // count))
     time.sleep(LIMIT + 2)
     assert is_barred(deployment, replica)
     lab.power_cut(host_of(primary))

@@ -1,8 +1,11 @@
 """Which events make a host look at its servers. The real script runs; the gate only notes its calls."""
 
+import os
+import socket
 import subprocess
 
 import pytest
+from tests.bash import info
 from tests.unit.replication.test_replication import setup_of
 
 from redkeep.hostscripts import script
@@ -44,14 +47,55 @@ def test_only_some_lines_of_a_log_are_events(line, is_event, look, tmp_path):
     assert (look(), look()) == (["6380"] * is_event, [])
 
 
+@pytest.fixture
+def replica(look, tmp_path):
+    """Makes 6380 a replica that was level at its last look. Its client prints the file that is named as the host."""
+
+    def prepare(theirs, own, followed="10.0.0.2,6379"):
+        primary = {"role": "master", "master_replid": "a", "master_repl_offset": 500}
+        replica = {"master_link_status": "up", "master_replid": "a", "slave_repl_offset": 500}
+        (tmp_path / "10.0.0.2").write_text(info(**(primary | theirs)))
+        (tmp_path / "127.0.0.1").write_text(info(**(replica | own)))
+        (tmp_path / "cli").write_text(f'#!/bin/sh\necho "$2" >>{tmp_path}/asked; cat "{tmp_path}/$2"')
+        (tmp_path / "cli").chmod(0o700)
+        settings = f"CLI={tmp_path}/cli PEERS=10.0.0.2,6379 PORT={listener.getsockname()[1]}"
+        (tmp_path / "6380/conf/gate.env").write_text(settings)
+        (tmp_path / "6380/data/gate.followed").write_text(f"{followed}\n")
+        os.utime(tmp_path / "6380/data/gate.followed", (1, 1))
+        (tmp_path / "6380/compared").write_text("0\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield prepare
+
+
 @pytest.mark.parametrize(
-    ("before", "size", "is_event"), [(0, 50_000, False), (0, 900_000, True), (900, 0, True)]
+    ("theirs", "own", "is_level"),
+    [
+        ({}, {}, True),
+        ({}, {"slave_repl_offset": 514}, True),
+        ({}, {"slave_repl_offset": 499}, False),
+        ({}, {"slave_repl_offset": ""}, False),
+        ({}, {"master_link_status": "down"}, False),
+        ({}, {"master_replid": "b"}, False),
+        ({"role": "slave"}, {}, False),
+        ({"master_repl_offset": ""}, {}, False),
+    ],
 )
-def test_a_server_that_gets_much_is_looked_at(before, size, is_event, look, tmp_path):
-    second = int((tmp_path / "6380/grown").read_text().split()[0])
-    (tmp_path / "6380/grown").write_text(f"{second - 3} {before}\n")
-    (tmp_path / "6380/data/appendonly.aof").write_bytes(bytes(size))
-    assert (look(), look()) == (["6380"] * is_event, [])
+def test_a_replica_is_looked_at_unless_it_is_level(theirs, own, is_level, look, replica, tmp_path):
+    replica(theirs, own)
+    assert look() == ["6380"] * (not is_level)
+    assert ((tmp_path / "6380/data/gate.followed").stat().st_mtime > 1) == is_level
+
+
+def test_only_a_member_is_asked_for_its_offset(look, replica, tmp_path):
+    replica({}, {}, followed="203.0.113.9,6379")
+    assert look() == ["6380"]
+    assert not (tmp_path / "asked").exists()
+
+
+def test_a_host_without_a_sentinel_looks_at_no_level_replica(look, replica):
+    replica({}, {})
+    assert look("always") == ["6379"]
 
 
 def test_an_event_of_the_sentinel_concerns_all_servers(look, tmp_path):

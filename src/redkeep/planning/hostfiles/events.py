@@ -18,6 +18,11 @@ def is_watched(spec: Spec) -> bool:
     return spec.mode != "standalone" and bool(spec.replicas) and not spec.is_cache and not spec.is_local
 
 
+def tick_seconds(spec: Spec) -> int:
+    """How often a replica's host compares it with its primary. ``begin_missing`` in bar/missing.sh allows for that."""
+    return max(2, spec.timing.loss_limit_s // 2 - 1)
+
+
 def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: HostSystem) -> dict[str, str]:
     """Returns path -> text. ``nodes`` are those of the host. The timer of ``keep`` starts these units."""
     servers = [node for node in nodes if not node.sentinel] if is_watched(spec) else []
@@ -25,8 +30,8 @@ def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: 
     only_timer = bool(servers) and spec.mode == "sentinel" and not sentinels
     if only_timer:
         seconds = _WITHOUT_SENTINEL_SECONDS
-    elif servers:  # ``begin_missing`` in bar/missing.sh allows for half the limit
-        seconds = max(2, spec.timing.loss_limit_s // 2 - 1)
+    elif servers:
+        seconds = tick_seconds(spec)
     else:
         seconds = _WITHOUT_SERVER_SECONDS
     watches = [f"PathExists={node.data}/event\n" for node in sentinels]

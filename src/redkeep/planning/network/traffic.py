@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.planning.hostfiles.events import is_watched, tick_seconds
 from redkeep.planning.network.addresses import AddressPlan
 from redkeep.planning.placement.assignment import PlacedNode, Placement
 
@@ -39,6 +40,8 @@ def _flows(spec: Spec, placement: Placement, *, tls: bool) -> Iterator[_Flow]:
     # Each minute, the hosts' timers connect to compare offsets.
     connect = _TLS_CONNECT if tls else 10 * _HEADERS
     timers = connect + _INFO_REPLICATION + (2 * (connect + _INFO) if spec.backup and spec.backup.every else 0)
+    if is_watched(spec):  # hostscripts/events.sh
+        timers += (connect + _INFO_REPLICATION) * 60 // tick_seconds(spec)
     for primary, *replicas in placement.shards:
         # A report each second, a ping each ten, and the hello messages that the primary has got.
         rate = sent(40) + sent(14) / 10 + len(sentinels) * sent(_HELLO) / 2 + timers / 60
