@@ -84,6 +84,7 @@ NEW = sentinel(runid="")
     ("one has followed it all the time", "standalone", REBOOTED, peers(SILENT, FOLLOWS), {}, False),
     ("only its process has restarted", "standalone", aof_disk(CLEAN, STOPPED=NOW - 2), peers(), {}, False),
     ("it was stopped for long", "standalone", aof_disk(CLEAN, STOPPED=NOW - 90), peers(), {}, True),
+    ("the clock was set back", "standalone", aof_disk(CLEAN, STOPPED=NOW + 900), peers(), {}, True),
     ("it has replaced the others", "standalone", REBOOTED | {"gate.fences": (f" {ONE} {TWO}", 9)}, peers(), {}, False),
     ("a cache", "standalone", REBOOTED, peers(SILENT), {"CACHE": "yes"}, False),
     ("a majority has restarted", "sentinel", REBOOTED, peers(SILENT, server()) | sentinels(NEW, SILENT, NEW), {}, True),

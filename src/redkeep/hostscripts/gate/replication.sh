@@ -144,10 +144,12 @@ lacks_majority() {
 # has_witness: true if something rules out that an absent server was promoted while this one was down. redkeep promote
 # makes the running replicas follow the new primary, and needs more time than the restart of a process.
 has_witness() {
+    local age
     if [ -n "$SENTINELS" ]; then
         ! has_rebooted || sentinels_are_witnesses
     else
-        $STILL_FOLLOWED || { ! has_rebooted && [ "$(larger "${K_STOPPED:-0}" "$NEWEST")" -ge $(($(now) - SECONDS - 30)) ]; }
+        age=$(($(now) - $(larger "${K_STOPPED:-0}" "$NEWEST"))) # negative if the clock was set back
+        $STILL_FOLLOWED || { ! has_rebooted && ((0 <= age && age <= SECONDS + 30)); }
     fi
 }
 
