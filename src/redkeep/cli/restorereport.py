@@ -131,7 +131,7 @@ def _remarks(result: Restored, options: RestoreOptions) -> Iterator[str]:
         yield tr("WARNING: Applications were writing. Their writes were deleted with the old keys.")
     elif result.unsaved_writes:
         yield tr(
-            "WARNING: Users that the deployment file does not list were writing. Up to {count:,} of their write "
+            "WARNING: Clients with the administrator's password were writing. Up to {count:,} of their write "
             "commands came too late for the safety copy, and were deleted with the old keys.",
             count=result.unsaved_writes,
         )

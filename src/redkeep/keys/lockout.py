@@ -15,7 +15,16 @@ from redkeep.hosts.detach import detached
 from redkeep.hosts.facts.host import OPERATOR_LOCK
 from redkeep.hostscripts import invocation, script
 from redkeep.model.hostfiles import RemoteFile
-from redkeep.planning.hostfiles.acl import ACCOUNT_MARK, ADMIN, CLOSED, CLOSED_MARK, is_application, is_closed
+from redkeep.planning.hostfiles.acl import (
+    ACCOUNT_MARK,
+    ADMIN,
+    CLOSED,
+    CLOSED_MARK,
+    OWN_WITH_KEYS,
+    is_application,
+    is_closed,
+    stored_rules,
+)
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.wire import replies
@@ -24,14 +33,17 @@ from redkeep.wire.client import Client
 
 async def close_server(client: Client, *, may_read: bool = False) -> None:
     """With ``may_read``, applications lose only the right to write. This never gives them a right back."""
-    for name, words in await _application_users(client):
+    for name, words, selectors in await _application_users(client):
         stored = next((word for word in words if word.startswith(CLOSED)), "")
         patterns = [word for word in words if word[0] in "~%" and word != stored]
         if stored and (may_read or not patterns):
             continue
-        stored = stored or CLOSED + " ".join(word for word in words if word[0] in "~%+-").encode().hex()
+        rules, clear = [word for word in words if word[0] in "~%+-"], []
+        if "~" in selectors:  # our own selectors have only channels
+            rules, clear = [*rules, selectors], ["clearselectors"]
+        stored = stored or CLOSED + " ".join(rules).encode().hex()
         # DBSIZE, SCAN and FLUSHALL name no key, and some commands of modules are in no category.
-        command = ("ACL", "SETUSER", name, "resetkeys", stored, "-@write", *_back_on(words))
+        command = ("ACL", "SETUSER", name, *clear, "resetkeys", stored, "-@write", *_back_on(words))
         if not may_read:
             await client.call(*command, "-@read")
             continue
@@ -43,21 +55,21 @@ async def close_server(client: Client, *, may_read: bool = False) -> None:
 
 
 async def open_server(client: Client) -> None:
-    for name, words in await _application_users(client):
+    for name, words, _ in await _application_users(client):
         rules = _back_on(words)
-        if stored := next((word for word in words if word.startswith(CLOSED)), ""):
-            rules += ["resetkeys", "-@all", *bytes.fromhex(stored.removeprefix(CLOSED)).decode().split()]
+        if stored := stored_rules(words):
+            rules += ["resetkeys", "-@all", *stored]
         if rules:
             await client.call("ACL", "SETUSER", name, *rules)
 
 
 async def is_server_closed(client: Client) -> bool:
-    return all(is_closed(" ".join(words)) for _, words in await _application_users(client))
+    return all(is_closed(" ".join(words)) for _, words, _ in await _application_users(client))
 
 
 async def close_files(host: Host, layout: Layout, *, closed: bool) -> None:
     """Changes the aclfiles of the host's servers, which they read when they start. Ends ``reopen_if_abandoned``."""
-    marks = {"MARK": CLOSED_MARK, "ACCOUNT": ACCOUNT_MARK}
+    marks = {"MARK": CLOSED_MARK, "ACCOUNT": ACCOUNT_MARK, "OWN": OWN_WITH_KEYS}
     await host.run(invocation("nodes/closeusers", BASE=layout.base, CLOSED=closed, **marks))
 
 
@@ -87,8 +99,11 @@ def _back_on(words: list[str]) -> list[str]:
     return ["on", f"!{CLOSED_MARK[1:]}" if has_password else "nopass"]
 
 
-async def _application_users(client: Client) -> list[tuple[str, list[str]]]:
-    """Returns the user ``default`` and the accounts, each with its rules, without selectors."""
-    lines = map(replies.text, await client.call("ACL", "LIST"))
-    users = (line.partition(" (")[0].split() for line in lines if is_application(line))
-    return [(name, words) for _, name, *words in users]
+async def _application_users(client: Client) -> list[tuple[str, list[str], str]]:
+    """Returns the name, the rules and the selectors of each user that applications can have."""
+    users = []
+    for line in filter(is_application, map(replies.text, await client.call("ACL", "LIST"))):
+        own = line.partition(" (")[0]
+        _, name, *words = own.split()
+        users.append((name, words, line.removeprefix(own).strip()))
+    return users

@@ -10,6 +10,7 @@ import time
 import pytest
 import redis
 
+from tests.live.accounts.test_accounts import login
 from tests.live.backup import test_restore_files
 from tests.live.backup.test_restore_guards import back_up, deployed, fill, server, site, undo  # noqa: F401
 from tests.live.everykind.engines import VALKEY
@@ -37,10 +38,21 @@ def repeating(action):
         thread.join()
 
 
+@pytest.fixture
+def by_hand(site, server):  # noqa: F811
+    """Returns a client of a user that the deployment file does not list. Another has its keys in a selector."""
+    server.execute_command("ACL SETUSER worker on >secret ~count* ~cart:* +@all -flushall")
+    server.execute_command("ACL SETUSER mixed on >secret ~a +get (~cart:* +set)")
+    yield login(site.port, "worker", "secret")
+    server.acl_deluser("worker", "mixed")
+
+
 @pytest.mark.safety
-def test_the_safety_backup_has_every_confirmed_write(site, server):  # noqa: F811
+@pytest.mark.parametrize("user", ["default", "by hand"])
+def test_the_safety_backup_has_every_confirmed_write(site, server, by_hand, user):  # noqa: F811
     server.set("counter", 0)
-    backup, client, confirmed, reads = back_up(site), site.client(), [], []
+    backup, confirmed, reads, users = back_up(site), [], [], server.acl_list()
+    client = site.client() if user == "default" else by_hand
 
     def write():
         """Ends at the first refusal, because the undo replaces what is written after the restore."""
@@ -53,7 +65,8 @@ def test_the_safety_backup_has_every_confirmed_write(site, server):  # noqa: F81
         restored = site.run("restore", backup, "--yes").ok()
     undo(site, restored)
     assert int(server.get("counter")) == confirmed[-1]
-    assert str(confirmed[-1]).encode() in reads, "reads go on while the safety backup is taken"
+    assert confirmed[-1] in map(int, filter(None, reads)), "reads go on while the safety backup is taken"
+    assert server.acl_list() == users
 
 
 @pytest.mark.safety
@@ -79,7 +92,7 @@ def test_the_undo_of_some_keys_loses_no_write(site, server):  # noqa: F811
 
 
 @pytest.mark.parametrize("victim", [pytest.param("job", marks=pytest.mark.hosts), "--here", "Ctrl-C"])
-def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, server, victim):  # noqa: F811
+def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, server, by_hand, victim):  # noqa: F811
     fill(server, "cart", 30)
     backup, client, users = back_up(site), site.client(), server.acl_list()
 
@@ -93,6 +106,8 @@ def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, se
         with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
             until(lambda: server.info()["rdb_bgsave_in_progress"], seconds=120)
             assert not may_write()
+            with pytest.raises(NOPERM):
+                login(site.port, "mixed", "secret").set("cart:0", "newer")
             if victim == "job":
                 pid = StoredRequests(server).file.parent / "jobs/restore/pid"
                 os.kill(int(pid.read_text()), signal.SIGKILL)
@@ -101,7 +116,9 @@ def test_writes_are_allowed_again_if_a_restore_ends_before_the_deletion(site, se
     finally:
         server.config_set("rdb-key-save-delay", 0)
     until(may_write, seconds=60)
-    assert (server.acl_list(), server.dbsize()) == (users, 30)
+    until(lambda: server.acl_list() == users)
+    assert server.dbsize() == 30
+    server.acl_deluser("worker", "mixed")
     until(lambda: not server.info()["rdb_bgsave_in_progress"])
     time.sleep(1)
     assert site.run("plan", "--json").ok().json["steps"] == []

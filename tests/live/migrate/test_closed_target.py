@@ -32,6 +32,11 @@ def test_a_copy_refuses_writes_until_the_cut_over(end, tmp_path):
         site.apply()
         logins = {None: site.password(), "shop": password_of(site, "shop")}
         primary, replica = map(site.admin, site.servers)
+        for name, rules in {"worker": "~shop:* +@all", "mixed": "+ping (~shop:* +set)"}.items():
+            logins[name] = "secret"
+            for server in primary, replica:
+                server.execute_command(f"ACL SETUSER {name} on >secret {rules}")
+        site.apply()
         with running(NEWEST, tmp_path / "old") as old:
             old.client().set("shop:1", "x")
             migrate(site, f"redis://127.0.0.1:{old.port}", "--copy")
@@ -58,7 +63,7 @@ def test_a_copy_refuses_writes_until_the_cut_over(end, tmp_path):
             assert writers(site, logins) == set()
 
             migrate(site, end)
-            assert writers(site, logins) == {None, "shop"}
+            assert writers(site, logins) == {*logins}
             if end == "--cut-over":
                 migrate(site, "--finish")
         assert site.run("plan", "--json").ok().json["steps"] == []

@@ -189,7 +189,7 @@ class Server(nullcontext):
 
     async def call(self, *words):
         if words == ("ACL", "LIST"):
-            return [f"user default {self.rules}".encode(), b"user admin on ~* +@all"]
+            return [f"user default {self.rules}".encode(), b"user redkeep on ~* +@all"]
         return self.calls.effects.append(f"{self.name} {' '.join(words[2:])}.")
 
     async def all(self, commands):

@@ -70,6 +70,11 @@ USERS = (
     f"user shop reset on #00 {acl.ACCOUNT_MARK}00 ~shop:* +@all",
     f"user former reset off #00 {acl.ACCOUNT_MARK}00 ~* +@all",
     "user redkeep reset on #00 ~* +@all",
+    "user replication/2 reset on #00 ~* +@all",
+    "user watch reset on #00 ~redkeep:probe* +setrange",
+    "user exporter on #00 resetchannels -@all +info",
+    "user worker on #00 ~a:* resetchannels +@all",
+    "user mixed on nopass resetchannels -@all (%W~a:* resetchannels -@all +set)",
 )
 
 
@@ -77,11 +82,32 @@ def test_apply_writes_the_same_closed_file_as_the_script(tmp_path):
     (file := tmp_path / "6379/conf/users.acl").parent.mkdir(parents=True)
     file.write_text(acl.aclfile(USERS))
     for closed in (True, False):
-        marks = {"MARK": acl.CLOSED_MARK, "ACCOUNT": acl.ACCOUNT_MARK}
+        marks = {"MARK": acl.CLOSED_MARK, "ACCOUNT": acl.ACCOUNT_MARK, "OWN": acl.OWN_WITH_KEYS}
         script = invocation("nodes/closeusers", BASE=str(tmp_path), CLOSED=closed, **marks)
         subprocess.run(["sh", "-c", script], check=True)
         assert file.read_text() == acl.aclfile(USERS, closed=closed)
-        assert file.read_text().count(acl.CLOSED_MARK) == 2 * closed
+        assert file.read_text().count(acl.CLOSED_MARK) == 4 * closed
+
+
+WORKER, MIXED = USERS[-2:]
+
+
+def stored(rules):
+    return acl.CLOSED + rules.encode().hex()
+
+
+@table(("listed", "expected"), [
+    ("closed while it runs", f"user worker on #00 {stored('~a:* +@all')} %R~a:* resetchannels +@all -@write", WORKER),
+    ("started from the closed file", f"user worker off #00 {acl.CLOSED_MARK} ~a:* resetchannels +@all", WORKER),
+    ("both", f"user mixed off {acl.CLOSED_MARK} {stored(MIXED[MIXED.index('-@all') :])} resetchannels -@all", MIXED),
+    ("in the file", f"{MIXED} off {acl.CLOSED_MARK}", MIXED),
+])  # fmt: skip
+def test_apply_gives_a_hand_made_user_its_rights_back(listed, expected):
+    engine = Engine("valkey", Version(9, 1))
+    (wanted,) = acl.unmanaged_users([listed])
+    assert not acl.acl_changes([wanted], [expected], engine)
+    (change,) = acl.acl_changes([wanted], [listed], engine)
+    assert change.split()[1:3] == ["reset", "on"]
 
 
 @table(("locked_out", "listed", "expected"), [

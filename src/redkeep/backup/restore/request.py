@@ -266,7 +266,7 @@ class Restored:
     revived: int = 0
     #: keys that the servers evicted during the restore
     evicted: int = 0
-    #: write commands that came after the safety copy had begun, and were deleted: the lock-out leaves users of the owner
+    #: write commands that came after the safety copy had begun, and were deleted: the administrator is not locked out
     unsaved_writes: int = 0
     #: keys that match the pattern, are not in the backup, and stay
     left_alone: int = 0

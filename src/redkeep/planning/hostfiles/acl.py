@@ -26,6 +26,7 @@ them. A selector (7.0 or later) is an additional set of rules; the server prints
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
@@ -55,6 +56,8 @@ GUEST = "redkeep-restore"
 TESTER = "redkeep-test"
 #: The start of a key pattern of applications while a restore or a migration replaces all keys (keys/lockout.py).
 CLOSED = "~redkeep:closed-by-restore:"
+#: Matches the names of Redkeep's own users that have keys. A lock-out leaves them alone.
+OWN_WITH_KEYS = f"{ADMIN}|{GUEST}|{WATCH}|{REPLICATION}(/[0-9]+)?"
 
 # A user cannot have a comment, so marks are hashes that no password has.
 #: The start of the hash that tells an account from a user that was added by hand. The rest is a digest of its rules.
@@ -288,7 +291,25 @@ def aclfile(lines: Iterable[str], *, closed: bool = False) -> str:
 
 def _closed_line(line: str) -> str:
     """Switches an application's user off, as ``hostscripts/nodes/closeusers.sh`` does."""
-    return f"{line} off {CLOSED_MARK}" if is_application(line) and line.split()[3] == "on" else line
+    return f"{line} off {CLOSED_MARK}" if is_application(line) and "on" in line.split()[2:4] else line
+
+
+def _opened_line(line: str) -> str:
+    """Returns a line of an aclfile or of ACL LIST as it was before a lock-out (``keys/lockout.py``)."""
+    own, *selectors = line.removesuffix(f" off {CLOSED_MARK}").split(" (")
+    _, name, *words = own.split()
+    if CLOSED_MARK in words:
+        words = ["on" if word == "off" else word for word in words if word != CLOSED_MARK]
+        words += ["nopass"] * all(word[0] != "#" for word in words)
+    if rules := stored_rules(words):
+        words = [word for word in words if word[0] not in "~%+-"] + rules
+    return " (".join([" ".join(["user", name, *words]), *selectors])
+
+
+def stored_rules(words: Iterable[str]) -> list[str]:
+    """Returns the rules that a lock-out has stored among a user's rules; none if it has not closed the user."""
+    stored = next((word for word in words if word.startswith(CLOSED)), "")
+    return bytes.fromhex(stored.removeprefix(CLOSED)).decode().split()
 
 
 def _user_line(
@@ -339,7 +360,10 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
             or (is_account(line) and _account_rights(line, engine) == _account_rights(current, engine))
         )
         if not same:
-            changes.append(line.removeprefix("user "))
+            rules = line.removeprefix(f"user {name} ").removeprefix(
+                "reset "
+            )  # a hand-made user's line lacks it
+            changes.append(f"{name} reset {rules}")
     return tuple(changes)
 
 
@@ -358,7 +382,9 @@ def is_account(line: str) -> bool:
 
 
 def is_application(line: str) -> bool:
-    return line.split()[1] == APP or is_account(line)
+    """Whether applications can use keys as this user: ``default``, an account, or one that was made by hand."""
+    _, name, rules = line.split(maxsplit=2)
+    return name == APP or is_account(line) or ("~" in rules and not re.fullmatch(OWN_WITH_KEYS, name))
 
 
 def is_closed(line: str) -> bool:
@@ -424,10 +450,14 @@ def unmanaged_users(
     """Returns the aclfile lines of users that Redkeep did not create (an exporter's, for example), sorted by name.
 
     ``listed`` is the server's ACL LIST, ``saved`` its aclfile. Of two equivalent lines the saved one is used, because
-    older servers print the rules in a different order after each start.
+    older servers print the rules in a different order after each start. A lock-out is no part of the lines.
     """
-    saved_lines = {_canonical(line): line for line in saved}
-    listed = [line for line in listed if not (is_endpoint_user(line) or is_shard_user(line.split()[1]))]
+    saved_lines = {_canonical(line): line for line in map(_opened_line, saved)}
+    listed = [
+        line
+        for line in map(_opened_line, listed)
+        if not (is_endpoint_user(line) or is_shard_user(line.split()[1]))
+    ]
     managed = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH, GUEST}
     managed |= {line.split()[1] for line in wanted}
     others = (line for line in listed if line.split()[1] not in managed and not is_account(line))
