@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.model.engine.versions import Engine, Version
-from tests.live.servers import Binary, downloaded, running
+from tests.live.servers import Binary, downloaded, running, until
 from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
@@ -78,6 +78,28 @@ def test_a_migration_copies_such_a_value(site: Site, tmp_path: Path) -> None:
         site.run("migrate", "--cut-over", "--yes", "--applications-ready").ok()
         assert has_value(site.client())
         assert "16,378" in said
+        site.run("migrate", "--finish", "--yes", "--applications-ready").ok()
+
+
+def test_no_cut_over_follows_a_later_snapshot_with_such_a_value(site: Site, tmp_path: Path) -> None:
+    site.write()
+    site.apply()
+    with running(usual(), tmp_path / "old") as old:
+        client, source = old.client(), f"redis://127.0.0.1:{old.port}"
+        client.config_set("repl-backlog-size", "16kb")
+        client.set("early", 1)
+        site.run("migrate", source, "--yes").ok()
+        with client.pipeline() as together:
+            together.client_kill_filter(_type="replica")
+            fill(together)
+            together.set("beyond the backlog", bytes(1_000_000)).execute()
+        until(lambda: client.info()["sync_full"] == 2)
+        cut_over = ("migrate", "--cut-over", "--yes", "--applications-ready")
+        site.run(*cut_over).error(4, "16,378 bytes", "migrate --cancel")
+        site.run("migrate", "--cancel", "--yes").ok()
+        site.run("migrate", source, "--yes").ok()
+        site.run(*cut_over).ok()
+        assert has_value(site.client())
         site.run("migrate", "--finish", "--yes", "--applications-ready").ok()
 
 

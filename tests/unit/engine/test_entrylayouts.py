@@ -1,5 +1,7 @@
 """Releases that cannot read each other's data although their RDB versions fit."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from redkeep.install import releases
@@ -7,8 +9,10 @@ from redkeep.model.engine.process import Package
 from redkeep.model.engine.repository import is_maintained
 from redkeep.model.engine.verdict import judge
 from redkeep.model.engine.versions import Engine, Version, against_package
+from redkeep.model.updates.fixes import Fix
 from redkeep.planning.edits.unsafesettings import one_way_failover_risk
 from redkeep.planning.window.due import Policy, Signs, due_on
+from redkeep.usecases.update import choice
 
 
 def engine(text: str) -> Engine:
@@ -74,6 +78,15 @@ def test_the_window_installs_no_release_that_misreads_the_data(monkeypatch, inst
     due = due_on(signs, Policy(), ())
     assert (due.version, bool(due.left)) == (offered * installs, not installs)
     assert bool(against_package("valkey-server", installed, offered)) != installs
+
+
+def test_update_installs_no_release_that_misreads_the_data():
+    state, request = Mock(**{"observation.engine_request.flavor": "valkey"}), Mock()
+    fix = Fix("valkey-server", "8.0.7-1", "8.0.8-1", "package", 0, ("h1",))
+    chosen = choice._packages(Mock(), state, request, (fix,))
+    assert chosen.request is request
+    assert "16,378 bytes" in chosen.obstacle.what
+    assert "Valkey 9.1.3 or later" in chosen.obstacle.next
 
 
 def test_valkey_publishes_no_new_release_for_debian_11():

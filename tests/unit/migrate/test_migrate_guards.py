@@ -66,7 +66,14 @@ def recorded(module, monkeypatch, *names):
 
 @table(("different",), [("all keys are equal", 0), ("one differs", 1)])
 async def test_keys_that_differ_end_a_cutover(different, monkeypatch):
-    names = ("keep_old_files", "replicate_from_old", "check_room", "skipped_commands", "write_to_disk")
+    names = (
+        "keep_old_files",
+        "replicate_from_old",
+        "require_readable",
+        "check_room",
+        "skipped_commands",
+        "write_to_disk",
+    )
     others = (
         "require_named_members",
         "require_front",
@@ -82,7 +89,7 @@ async def test_keys_that_differ_end_a_cutover(different, monkeypatch):
     found = replace(facts.found, **(sides.found.call_args.kwargs if sides.found.called else {}))
     step = next_step(Request("cut-over"), replace(facts, found=found), frozenset(["compare"]))
     assert (step is None) == bool(different)
-    assert [name for name in calls if name in names] == list(names[: 4 if different else 5])
+    assert [name for name in calls if name in names] == list(names[: 5 if different else 6])
 
 
 async def test_files_are_kept_before_the_first_sync(monkeypatch):

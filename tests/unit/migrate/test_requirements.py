@@ -143,6 +143,17 @@ async def test_a_migration_replicates_or_copies_or_is_refused(changes, reason, e
     assert found == reason or (reason and reason in found)
 
 
+@table(
+    ("key", "expected"), [("a new value of such a size", b"k", "RefusedError crashes"), ("none", None, "")]
+)
+async def test_the_cutover_looks_again_for_values_that_would_be_misread(key, expected, monkeypatch):
+    calls = Calls(monkeypatch)
+    calls.skip(requirements, key_with_such_value=key)
+    sides = sides_of(calls)
+    sides.new.engine.why_misread.return_value = "crashes"
+    await calls.check(requirements.require_readable(sides), expected)
+
+
 RESULT = MigrationResult("following", "old")
 LOST = "refuse_lost_keys"
 

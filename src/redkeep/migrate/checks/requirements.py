@@ -196,11 +196,24 @@ async def _why_no_replication(sides: Sides) -> str:
         )
     if refusal := await replication_refusal(sides.old):
         return refusal
-    return (
-        new.why_misread(old)
-        if new.misreads(old) and await key_with_such_value(sides.old_primaries) is not None
-        else ""
-    )
+    return await _why_misread(sides)
+
+
+async def _why_misread(sides: Sides) -> str:
+    old, new = sides.old.engine, sides.new.engine
+    if new.misreads(old) and await key_with_such_value(sides.old_primaries) is not None:
+        return new.why_misread(old)
+    return ""
+
+
+async def require_readable(sides: Sides) -> None:
+    """A value that the first step did not find can have come with a later snapshot."""
+    if why := await _why_misread(sides):
+        hint = tr(
+            "{cancel}, and start again: the keys are then copied one by one",
+            cancel=Run("migrate", "--cancel"),
+        )
+        raise RefusedError(why, where=sides.old.name, next=hint)
 
 
 async def check_databases(sides: Sides) -> None:

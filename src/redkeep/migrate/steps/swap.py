@@ -18,7 +18,7 @@ from redkeep.migrate.checks.lateusers import late_user_changes
 from redkeep.migrate.checks.lostkeys import refuse_lost_keys, remember_old_server
 from redkeep.migrate.checks.marks import take_mark
 from redkeep.migrate.checks.modules import require_modules
-from redkeep.migrate.checks.requirements import check_databases, check_room
+from redkeep.migrate.checks.requirements import check_databases, check_room, require_readable
 from redkeep.migrate.checks.sameserver import require_named_members
 from redkeep.migrate.control import (
     config_set,
@@ -97,6 +97,7 @@ async def compare(sides: Sides) -> None:
     await check_databases(sides)
     await keep_old_files(sides)  # it might have restarted since the first step
     await replicate_from_old(sides)
+    await require_readable(sides)
     await check_room(sides, back=False)
     sides.skipped = await skipped_commands(sides.new)
     sides.result = await compare_sides(sides)
