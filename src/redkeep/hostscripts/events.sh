@@ -5,11 +5,13 @@
 #
 # events always: for a host without a Sentinel, whose timer is the only source of events.
 # events --level N: true if that replica has all that its primary has. It costs a fraction of a gate's look.
+# events --reached N: notes the offset of that primary (gate/reached.sh).
 #
 # N/judged has the second of this boot at which the last gate began, and a digest of the last event in the log.
-# N/compared has the second at which the last job for that server ended.
+# N/compared has the second at which the last gate or comparison ended, and N/noted the one at which the last note began.
 # shellcheck disable=SC2034,SC2153,SC2329 # lib/ has variables and functions that this script does not use
 #include lib/client.sh
+#include gate/reached.sh
 
 # is_level: a replica can fall behind with a working link. That is no event, and shows in none of its files.
 is_level() {
@@ -32,10 +34,12 @@ is_level() {
     return 1
 }
 
-if [ "${1-}" = --level ]; then
+if [[ ${1-} == --* ]]; then
     NODE=$2
-    load_settings --level
-    cd "$NODE/data" && is_level 2>/dev/null
+    load_settings "$1"
+    cd "$NODE/data" || exit 1
+    umask 077
+    if [ "$1" = --level ]; then is_level; else note_reached; fi 2>/dev/null
     exit
 fi
 
@@ -45,7 +49,7 @@ DUE_SECONDS=60
 LOG_EVENTS='Connection with .* lost|sync: Finished with success|Successful partial resynchronization|'
 LOG_EVENTS+='FAIL message received|as failing|Clear FAIL state'
 # PENDING is "judge", or "compare" for a node that needs a gate only if it is no replica level with its primary.
-declare -A GATES=() PENDING=()
+declare -A GATES=() PENDING=() NOTES=()
 
 # read_log_event NODE: sets EVENT to a digest of the last event in the server's log. Its user could put anything there.
 read_log_event() {
@@ -61,12 +65,31 @@ read_uptime() {
     UP=${UP%.*}
 }
 
-# note_replica NODE: a replica is compared at each tick of the timer. Its server may log that, which starts this script.
-note_replica() {
+# is_due FILE: true once a tick of the timer has come since the second in that file. A server may log each connection, and
+# so start this script again.
+is_due() {
     local last=0
-    if [[ ! -e $1/data/gate.followed || -n ${GATES[$1]-}${PENDING[$1]-} ]]; then return; fi
-    if [ -s "$1/compared" ]; then read -r last <"$1/compared"; fi
-    if ((UP < last || UP - last >= 2)); then PENDING[$1]=compare; fi
+    if [ -s "$1" ]; then read -r last <"$1"; fi
+    ((UP < last || UP - last >= 2))
+}
+
+note_replica() {
+    if [[ -e $1/data/gate.followed && -z ${GATES[$1]-}${PENDING[$1]-} ]] && is_due "$1/compared"; then PENDING[$1]=compare; fi
+}
+
+# start_notes: true while a note is being written. They do not wait for the gate, which can look at a primary for long.
+start_notes() {
+    local node is_running=false
+    for node in "${NODES[@]}"; do
+        if [ -n "${NOTES[$node]-}" ] && kill -0 "${NOTES[$node]}" 2>/dev/null; then
+            is_running=true
+        elif [ ! -e "$node/data/gate.followed" ] && read_commands_file "$node/data" && [ ! "$node/noted" -nt "$VALUE" ] &&
+            is_due "$node/noted" && { echo "$UP" >"$node/noted"; } 2>/dev/null; then
+            "$BASH" "$SELF" --reached "$node" &
+            NOTES[$node]=$! is_running=true
+        fi
+    done
+    $is_running
 }
 
 # note_events NODE: adds the node to PENDING if its log has a new event, or if its look is due.
@@ -126,6 +149,9 @@ while :; do
         note_replica "$node"
     done
     for_all=''
-    if ! start_gates; then exit 0; fi
+    is_busy=false
+    if start_gates; then is_busy=true; fi
+    if start_notes; then is_busy=true; fi
+    if ! $is_busy; then exit 0; fi
     read -r -t 0.1 -u 3
 done

@@ -136,7 +136,9 @@ async def _install_plain_units(
     lines = ["systemctl daemon-reload", remove_timers_script(host.layout)]
     for node in nodes:
         paths = node.paths
-        notes = [f"{paths.folder}/{name}" for name in ("judged", "compared")]  # of hostscripts/events.sh
+        notes = [
+            f"{paths.folder}/{name}" for name in ("judged", "compared", "noted")
+        ]  # of hostscripts/events.sh
         lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env, *notes])}")
         # nothing would renew these links, so they would hold on to old files
         lines.append(f"{as_user(user)}rm -rf {shlex.quote(f'{paths.data}/kept/current')}")

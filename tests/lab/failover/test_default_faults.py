@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from tests.lab.failover.defaults import LIMIT, SHAPES, Deployment, host_of, lost_seconds
+from tests.lab.failover.defaults import LIMIT, SHAPES, TAG, Deployment, host_of, lost_seconds
 from tests.lab.site import NAME, unit
 from tests.live.servers import until
 from tests.looks import look_in_lab
@@ -230,6 +230,25 @@ def test_a_replica_that_has_fallen_behind_on_a_thin_link_is_not_elected(deploy, 
     time.sleep(ELECTION)
     assert not deployment.primaries()
     assert deployment.advised_promotion() == replica
+
+
+@pytest.mark.safety("two")
+@pytest.mark.parametrize("shape", ["two", "witness", "cluster"])
+def test_a_primary_that_returns_prefers_its_disk_to_a_replica_that_was_behind(deploy, shape):
+    """The replica has got bytes until the power cut, so it looks recent."""
+    deployment = deploy(shape, real_disks=True)
+    lab, (primary, _) = deployment.lab, deployment.roles()
+    lab.network.limit_private_too()
+    lab.network.limit(2)
+    deployment.ask(primary, "SET", f"{{{TAG}}}bulk", os.urandom(10_000_000))  # 40 s of that link
+    time.sleep(LIMIT + 4)
+    lab.power_cut(host_of(primary))
+    lab.network.limit(0)
+    time.sleep(0 if shape == "two" else ELECTION)
+    lab.power_on(host_of(primary))
+    deployment.end_outage(patience=120)
+    assert not deployment.accepted
+    assert judge(deployment) <= 2
 
 
 def test_a_primary_on_a_host_without_a_sentinel_stops_too(deploy):

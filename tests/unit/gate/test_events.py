@@ -98,6 +98,31 @@ def test_a_host_without_a_sentinel_looks_at_no_level_replica(look, replica):
     assert look("always") == ["6379"]
 
 
+@pytest.mark.parametrize(
+    ("fields", "offset"),
+    [({}, 500), ({"aof_buffer_length": 40}, 460), ({"role": "slave"}, None), ({"aof_enabled": 0}, None)],
+)
+def test_a_primary_notes_its_offset_while_its_file_grows(fields, offset, look, replica, tmp_path):
+    primary = {"role": "master", "master_repl_offset": 500, "aof_enabled": 1, "aof_buffer_length": 0}
+    replica({}, primary | fields)
+    data = tmp_path / "6380/data"
+    (data / "gate.followed").unlink()
+
+    def notes(size=None):
+        if size:
+            (data / "appendonly.aof").write_bytes(bytes(size))
+            os.utime(data / "appendonly.aof", (1, 1 + size))
+        (tmp_path / "6380/noted").write_text("0\n")
+        os.utime(tmp_path / "6380/noted", (1, 1 if size else 1000))
+        assert look() == []
+        file = data / "gate.reached"
+        return [line.strip() for line in file.read_text().splitlines()] if file.exists() else None
+
+    first, second = (f"a {offset} ./appendonly.aof {size}" for size in (100, 9))
+    assert notes(100) == notes() == (offset and [first, ""])
+    assert notes(9) == (offset and [second, first])
+
+
 def test_an_event_of_the_sentinel_concerns_all_servers(look, tmp_path):
     subprocess.run(["sh", tmp_path / "bin/notify"], cwd=tmp_path / "sentinel-26379/data", check=True)
     (tmp_path / "6379/again").touch()
@@ -111,7 +136,8 @@ def test_an_event_of_the_sentinel_concerns_all_servers(look, tmp_path):
         ("sentinel", "SD", 2, 3),
         ("sentinel", "D", 1, 2),
         ("cluster", "DD", 2, 3),
-        ("standalone", "D", 0, 60),
+        ("standalone", "D", 0, 3),
+        ("sentinel", "S", 0, 60),
     ],
 )
 def test_a_host_without_events_looks_often(mode, kinds, paths, seconds):

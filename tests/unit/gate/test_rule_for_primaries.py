@@ -2,10 +2,14 @@
 
 from tests.unit.gate.gateworld import (
     CLEAN,
+    ID,
+    INCR,
     NOW,
     ONE,
+    OTHER_ID,
     OWN,
     SENTINELS,
+    SET,
     SILENT,
     TWO,
     aof_disk,
@@ -109,6 +113,40 @@ def test_the_owners_last_promotion_counts(uptime, mark, outcome, tmp_path):
     files = REBOOTED | {"gate.fences": (f" {ONE}", 100)}
     replies = peers(server("master", uptime_in_seconds=uptime)) | {f"{ONE}-SCRIPT-EXISTS": mark}
     assert run(tmp_path, "gate", files, replies, PEERS=ONE).outcome == outcome
+
+
+def noted(*notes):
+    text = "".join(f"{history} {offset} ./{file} {size}  \n" for history, offset, file, size in notes)
+    return {"gate.reached": (text, 100)}
+
+
+LAGGING = server(master_link_down_since_seconds=99)  # at the offset 500
+TORN = {INCR: (f"#TS:{NOW - 100}\r\n{SET}*3\r", 100)}
+
+
+@table(("files", "keeps_its_disk"), [
+    ("the replica was behind", noted((ID, 501, INCR, 40)), True),
+    ("it was level", noted((ID, 500, INCR, 40)), False),
+    ("the power cut has undone that write", noted((ID, 501, INCR, 99)), False),
+    ("but not those of the note before", noted((ID, 600, INCR, 99), (ID, 501, INCR, 40)), True),
+    ("only a later write is torn", noted((ID, 501, INCR, 40)) | TORN, True),
+    ("the file was rewritten since", noted((ID, 501, "gone", 99)), True),
+    ("another history", noted((OTHER_ID, 501, INCR, 40)), False),
+    ("a damaged note", noted((ID, "x", INCR, 40)), False),
+])  # fmt: skip
+def test_a_replica_that_got_bytes_until_the_end_can_be_behind(files, keeps_its_disk, tmp_path):
+    result = run(tmp_path, "gate", aof_disk(boot="old") | files, peers(LAGGING), PEERS=ONE)
+    assert result.outcome == ("primary at 0" if keeps_its_disk else "replica of 10.0.0.2 at 0")
+
+
+@table(("offset", "is_released"), [("it has all that we had", 500, True), ("it was behind", 501, False)])
+def test_a_primary_with_a_cut_file_releases_no_replica_that_was_behind(offset, is_released, tmp_path):
+    replica = server(master_link_status="up", slave_priority=0)
+    code, files = (
+        f"load_state; EMPTY=false AHEAD={ONE}; release_ahead",
+        aof_disk() | noted((ID, offset, INCR, 99)),
+    )
+    assert bool(run(tmp_path, code, files, peers(replica), mode="sentinel").sent) == is_released
 
 
 @table(("state", "is_released"), [

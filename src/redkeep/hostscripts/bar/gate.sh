@@ -36,6 +36,10 @@ release_replica() {
 # release_ahead: for a former primary whose replica AHEAD has more than its own files. If those are gone, that proves
 # nothing, unless the replica was in sync at our last look. Needs load_state.
 release_ahead() {
+    local info
+    if ! is_cache && [ -s gate.reached ] && info=$(query "$AHEAD" INFO) && has_synced "$info" && lacks_noted_writes "$info"; then
+        return 1 # our files were damaged, and it lacks writes too
+    fi
     if $EMPTY && [[ $PERSISTENCE == *aof* ]] && ! is_cache; then
         if ! lookup "$AHEAD" "$K_REPLICAS" || [ $((VALUE + LOSS_LIMIT)) -lt "${K_AT:-0}" ]; then return 1; fi
     fi

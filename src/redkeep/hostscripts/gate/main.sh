@@ -27,6 +27,7 @@
 #   gate.mended   its time is that of the last repair of the append-only file
 #   gate.changed  when the server last wrote to that file, before such a repair
 #   gate.followed  the primary with which this replica was last seen in sync (note_succession)
+#   gate.reached  offsets that this primary had shortly before it stopped (reached.sh)
 #   gate.full     exists while such a repair waits for room; it is empty, because the disk is full
 #   gate.differs  lets a replica that has other keys than its primary copy all keys again (forget_position)
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
@@ -64,6 +65,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include gate/keeping.sh
 #include gate/position.sh
+#include gate/reached.sh
 #include gate/restored.sh
 #include resume/gate.sh
 

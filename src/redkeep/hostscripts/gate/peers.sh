@@ -90,6 +90,7 @@ is_ahead() {
         [ -n "$STOPPED_AT" ] && [ "$down" -ge 0 ] && [ "$down" -lt 1000000000 ] && [ $((now - down)) -gt $((STOPPED_AT + 120)) ]
         return
     fi
+    if [[ $PERSISTENCE == *aof* ]] && ! was_never_linked "$1" && lacks_noted_writes "$1" on-disk; then return 1; fi
     # For a replica that has outlived us, the rules below are enough, and read no append-only file.
     if [[ $PERSISTENCE != *aof* ]] || was_never_linked "$1"; then
         read_copy "$replica" "$1"

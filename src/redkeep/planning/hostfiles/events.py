@@ -15,11 +15,18 @@ _WITHOUT_SENTINEL_SECONDS, _WITHOUT_SERVER_SECONDS = 2, 60
 
 def is_watched(spec: Spec) -> bool:
     """Whether the hosts apply ``model/failover/rule.py`` to running servers. No network can be cut on one computer."""
-    return spec.mode != "standalone" and bool(spec.replicas) and not spec.is_cache and not spec.is_local
+    return spec.mode != "standalone" and _can_fall_behind(spec)
+
+
+def _can_fall_behind(spec: Spec) -> bool:
+    return bool(spec.replicas) and not spec.is_cache and not spec.is_local
 
 
 def tick_seconds(spec: Spec) -> int:
-    """How often a replica's host compares it with its primary. ``begin_missing`` in bar/missing.sh allows for that."""
+    """How often a host compares its replica with the primary, or notes its primary's offset.
+
+    ``begin_missing`` in bar/missing.sh allows for that.
+    """
     return max(2, spec.timing.loss_limit_s // 2 - 1)
 
 
@@ -30,7 +37,7 @@ def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: 
     only_timer = bool(servers) and spec.mode == "sentinel" and not sentinels
     if only_timer:
         seconds = _WITHOUT_SENTINEL_SECONDS
-    elif servers:
+    elif _can_fall_behind(spec) and not all(node.sentinel for node in nodes):
         seconds = tick_seconds(spec)
     else:
         seconds = _WITHOUT_SERVER_SECONDS
