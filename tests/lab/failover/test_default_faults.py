@@ -224,8 +224,7 @@ def test_a_replica_that_has_fallen_behind_on_a_thin_link_is_not_elected(deploy, 
     lab.network.limit(1)
     for number in range(count):  # 40 s of that link
         deployment.ask(primary, "SET", f"bulk{number}", os.urandom(5_000_000 // count))
-    time.sleep(LIMIT + 2)
-    assert is_barred(deployment, replica)
+    until(lambda: is_barred(deployment, replica), seconds=LIMIT + 5)
     lab.power_cut(host_of(primary))
     time.sleep(ELECTION)
     assert not deployment.primaries()
@@ -238,6 +237,7 @@ def test_a_primary_that_returns_prefers_its_disk_to_a_replica_that_was_behind(de
     """The replica has got bytes until the power cut, so it looks recent."""
     deployment = deploy(shape, real_disks=True)
     lab, (primary, _) = deployment.lab, deployment.roles()
+    lab.exec(host_of(primary), f"systemctl stop redkeep-{NAME}-keep.timer")  # its look could come by chance
     lab.network.limit_private_too()
     lab.network.limit(2)
     deployment.ask(primary, "SET", f"{{{TAG}}}bulk", os.urandom(10_000_000))  # 40 s of that link

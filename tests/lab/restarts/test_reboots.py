@@ -99,7 +99,8 @@ def test_apply_goes_on_waiting_for_a_service_that_fails_soon_after_the_reboot(fr
     def run_until(words, *command):
         options = {"cwd": site.run.folder, "env": site.run.variables(), "stderr": PIPE, "text": True}
         process = lab.popen(site.run.argv(*command, "--yes"), **options)
-        assert any(words in line for line in process.stderr)
+        # On a slow machine, the look before the reboot lasts long enough to print the same words.
+        assert any(words in line and boots() != before for line in process.stderr)
         return process
 
     before, primaries = boots(), [node["name"] for node in site.primaries()]
