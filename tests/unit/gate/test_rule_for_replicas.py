@@ -89,6 +89,22 @@ def test_a_link_that_is_up_and_behind_is_barred_until_it_catches_up(tmp_path):
     assert (result.status, noted(result)) == (0, None)
 
 
+def test_a_link_that_is_too_full_for_the_primarys_answer_is_behind(tmp_path):
+    later = {"from-1020": own(6) | voters(6) | HAS_MARK | peers("No route to host")}
+    result = watch(tmp_path, own(0) | voters(0), times="1004 1005 1020 ", later=later)
+    assert [line for line in result.sent if "priority" in line] == [f"1005 {BAR}"]
+
+
+def test_the_link_decides_while_the_primary_refuses_new_clients(tmp_path):
+    assert watch(tmp_path, own(0) | peers("ERR max number of clients reached"))[::4] == (0, [])
+
+
+def test_the_last_byte_of_a_link_does_not_clear_a_replica_that_was_behind(tmp_path):
+    files = {"gate.stale": (f"behind {NOW - 70} 0 -\n", 9)}
+    result = watch(tmp_path, own(20, slave_priority=0) | voters(20) | HAS_MARK, files)
+    assert (result.sent, noted(result)) == ([], ("outage", 70, 19))
+
+
 def test_a_frozen_replica_is_judged_by_the_offsets_that_it_has_missed(tmp_path):
     replies = {f"{OWN}-INFO": SILENT} | voters(6) | peers(server("master", master_repl_offset=900))
     files, later = {"node.conf": ("replicaof 10.0.0.2 6379\n", 9)}, {"from-1020": own(0) | peers(SILENT)}

@@ -6,6 +6,7 @@
 #   ASKED_AT     when a majority of the voters said so; empty if none has. After that, the primary may have returned
 #   LOOKED_AT    just before our server was asked for the INFO of this round
 #   OFFSETS      "HISTORY,OFFSET,TIME" of the primary for each look whose offset our copy has not reached
+#   UNANSWERED_AT  when the first query to the primary began that has timed out; empty once it has answered
 
 # A voter pings the primary once a second, so the primary can have run that much longer.
 PING_MS=1000
@@ -26,12 +27,13 @@ link_has_timed_out() {
 # begin_missing INFO: sets the variables from what the server reports, and from what was noted before its start.
 begin_missing() {
     local now looked second='' complete='' last='' timeout
-    HEARD_AT='' ALIVE_UNTIL='' ASKED_AT='' OFFSETS=() HAS_REACHED=false
+    HEARD_AT='' ALIVE_UNTIL='' ASKED_AT='' OFFSETS=() HAS_REACHED=false UNANSWERED_AT=''
     read_now
     now=$(now)
     looked=$((now - (NOW_MS - LOOKED_AT) / 1000))
     if [ -s gate.stale ]; then
         read -r _ second _ <gate.stale
+        UNANSWERED_AT=0 # only the primary can tell that our copy has caught up
     elif field_is master_link_status up "$1"; then
         # It can have fallen behind since the last look. compare_offsets shows that it has not.
         if read_number master_last_io_seconds_ago "$1"; then second=$((looked - VALUE - LOSS_LIMIT / 2)); fi
@@ -58,6 +60,8 @@ note_offset() {
     local history
     read_now
     PRIMARY_INFO=$(QUERY_SECONDS=1 query "$1" INFO)
+    if [ -z "$PRIMARY_INFO" ]; then : "${UNANSWERED_AT:=$NOW_MS}"; fi
+    if read_field role "$PRIMARY_INFO"; then UNANSWERED_AT=''; fi
     if ! field_is loading 0 "$PRIMARY_INFO" || ! read_history_id master_replid "$PRIMARY_INFO"; then return; fi
     history=$VALUE
     if read_number master_repl_offset "$PRIMARY_INFO" && [ ${#OFFSETS[@]} -lt 100 ]; then OFFSETS+=("$history,$VALUE,$NOW_MS"); fi
@@ -81,9 +85,10 @@ compare_offsets() {
         fi
     done
     OFFSETS=("${open[@]}")
-    if $is_linked && [ ${#OFFSETS[@]} = 0 ] && read_number master_last_io_seconds_ago "$1"; then
-        heard_at_least $((LOOKED_AT - (VALUE + 1) * 1000)) # the engine counts whole seconds
-    fi
+    if ! $is_linked || [ ${#OFFSETS[@]} != 0 ] || ! read_number master_last_io_seconds_ago "$1"; then return; fi
+    at=$((LOOKED_AT - (VALUE + 1) * 1000)) # the engine counts whole seconds
+    # A link that delivers while our queries time out is full, and can be far behind.
+    if [ -z "$UNANSWERED_AT" ] || ((VALUE > 0 && at <= UNANSWERED_AT + 1000)); then heard_at_least $at; fi
 }
 
 # ask_sentinels: sets SILENCE_MS to the shortest time since a Sentinel heard from the primary; empty without a majority

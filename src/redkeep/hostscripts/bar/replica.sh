@@ -57,7 +57,7 @@ is_in_sync() {
     if read_field role "$PRIMARY_INFO"; then
         $HAS_REACHED || [ ${#OFFSETS[@]} = 0 ]
     else
-        read_number master_last_io_seconds_ago "$1" && [ "$VALUE" -le 1 ]
+        [ -z "$UNANSWERED_AT" ] && read_number master_last_io_seconds_ago "$1" && [ "$VALUE" -le 1 ]
     fi
 }
 
@@ -249,6 +249,7 @@ watch_frozen() {
     if ! $HAS_BEGUN; then
         read_now
         HEARD_AT=$((NOW_MS - LOSS_LIMIT * 1000)) ALIVE_UNTIL='' ASKED_AT='' OFFSETS=() HAS_REACHED=false HAS_BEGUN=true
+        UNANSWERED_AT=''
     fi
     note_offset "$FOLLOWED"
 }
