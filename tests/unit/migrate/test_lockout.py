@@ -110,6 +110,11 @@ def test_apply_gives_a_hand_made_user_its_rights_back(listed, expected):
     assert change.split()[1:3] == ["reset", "on"]
 
 
+def test_the_end_of_a_lock_out_takes_no_right_away():
+    listed = f"user default on nopass {stored('~* +@all')} %R~* +@all -@write"
+    assert not acl.revoked_rights("default", USERS, [listed], Engine("valkey", Version(9, 1)))
+
+
 @table(("locked_out", "listed", "expected"), [
     ("it stays closed", True, f"user default on nopass {acl.CLOSED}00 +@all -@write", []),
     ("it was opened by hand", True, USERS[0], [f"default reset on nopass ~* +@all off {acl.CLOSED_MARK}"]),

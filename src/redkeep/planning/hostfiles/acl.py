@@ -433,9 +433,9 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
         parts = (part for line in lines if line.split()[1] == user for part in _canonical(line, expand_for))
         return {word for ordered, others in parts for word in (*ordered, *others)}
 
-    after, before = rights_in(wanted), rights_in(listed)
+    after, before = rights_in(wanted), rights_in(map(_opened_line, listed))
     unlimited = (pattern[0] for pattern in ("&*", "~*") if pattern in after)
-    ignored = ("-", CLOSED, CLOSED_MARK, *unlimited)
+    ignored = ("-", *unlimited)
     lost = {word for word in before - after if not word.startswith(ignored) and word not in ("on", "off")}
     return frozenset(lost | {word for word in after - before if word.startswith("-")})
 
