@@ -60,12 +60,12 @@ UNLINKED = {"master_link_status": "down", "master_link_down_since_seconds": 2}
     ("both lost the primary together", own(6) | voters(6), {}, None),
     ("however long ago", own(50) | voters(50), {}, None),
     ("at the limit", own(12) | voters(6), {}, None),
-    ("beyond the limit", own(13) | voters(6), {}, ("outage", 14, 5)),
+    ("beyond the limit", own(13) | voters(6), {}, ("outage", 14, 3)),
     ("the primary runs without it", own(8) | voters(0), {}, ("behind", 9, 0)),
     ("not for long", own(7) | voters(0), {}, None),
     ("one voter heard it later", own(19) | sentinels(sentinel(ONE, "s_down", last_ok_ping_reply=20000),
                                                      sentinel(ONE, "s_down", last_ok_ping_reply=6000)),
-     {}, ("outage", 20, 5)),
+     {}, ("outage", 20, 3)),
     ("it is cut off from all", own(8) | voters(9, count=1), {}, ("outage", 9, 0)),
     ("the voters have started later", own(8) | voters(9, runid=""), {}, ("outage", 9, 0)),
     ("the primary's process died", own(0, **(UNLINKED | {"master_link_down_since_seconds": 6})) | voters(6), {}, None),
@@ -102,7 +102,7 @@ def test_the_link_decides_while_the_primary_refuses_new_clients(tmp_path):
 def test_the_last_byte_of_a_link_does_not_clear_a_replica_that_was_behind(tmp_path):
     files = {"gate.stale": (f"behind {NOW - 70} 0 -\n", 9)}
     result = watch(tmp_path, own(20, slave_priority=0) | voters(20) | HAS_MARK, files)
-    assert (result.sent, noted(result)) == ([], ("outage", 70, 19))
+    assert (result.sent, noted(result)) == ([], ("outage", 70, 17))
 
 
 def test_a_frozen_replica_is_judged_by_the_offsets_that_it_has_missed(tmp_path):

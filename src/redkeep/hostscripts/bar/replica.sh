@@ -19,7 +19,7 @@ READ_SETTINGS_AGAIN=75
 NOTED_STALE=''
 note_stale() {
     local until=''
-    if [ "$1" = outage ] && [ -n "$SILENCE_MS" ]; then until=$ALIVE_UNTIL; fi
+    if [ "$1" = outage ] && [ -n "$SILENCE_MS" ]; then until=$((ALIVE_UNTIL + 2000)); fi # print_second rounds down twice
     if [ "$NOTED_STALE" = "$1 ${until:+known} ${2-} $HEARD_AT" ]; then return; fi
     NOTED_STALE="$1 ${until:+known} ${2-} $HEARD_AT"
     { echo "$1 $(print_second "$HEARD_AT") $(print_second "$until") ${2:--}" >gate.stale; } 2>/dev/null
