@@ -230,6 +230,7 @@ async def test_a_replica_keeps_its_rights_while_it_loads_keys_that_might_stay(mo
     ("open", f"on {RULES}", None, f"call ACL SETUSER default resetkeys {STORED} -@write %R~app:*"),
     ("before 7.0", "on ~* +@all", ReplyError("ERR Syntax"), "call * %R~[*]; call * -@write ~[*][*]"),
     ("it cannot even read", f"on {STORED}", None, ""),
+    ("keys in a selector", "on -@all (~a +set)", None, f"* clearselectors resetkeys *{b'-@all (~a +set)'.hex()} -@write"),
 ])  # fmt: skip
 async def test_reads_go_on_while_only_writes_are_stopped(rules, refusal, expected, monkeypatch):
     calls = Calls(monkeypatch, {"call": InTurn(refusal, None)})
