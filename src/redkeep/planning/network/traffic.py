@@ -11,7 +11,7 @@ from redkeep.planning.placement.assignment import PlacedNode, Placement
 
 MONTH_S = 30 * 86400
 #: Bytes of the IP and TCP headers of a packet, of a TLS record's frame, and of a new TLS connection with a login.
-_HEADERS, _TLS_FRAME, _TLS_CONNECT = 52, 22, 4000
+_HEADERS, _TLS_FRAME, _TLS_CONNECT = 52, 22, 6600
 #: Bytes of a reply to INFO, of its section on replication, and of a Sentinel's hello message.
 _INFO, _INFO_REPLICATION, _HELLO = 6000, 700, 150
 #: Bytes of a message on the Cluster bus, and of its entry for one other node (clusterMsg in cluster.h).
