@@ -55,6 +55,8 @@ class Round:
         #: the locks, while this host votes
         self._locks: AsyncExitStack | None = None
         self._voted_at = time.monotonic()
+        #: when the run began or its last vote ended, and when it last had a reason to stay
+        self._moved_at = self._needed_at = time.monotonic()
         self._look: Look | None = None
         self._looked_at = self._judged_at = -_LOOK_S
         #: why no turn can begin, as all nodes show it
@@ -101,22 +103,20 @@ class Round:
 
     async def _take_part(self) -> None:
         memory, settings = self._memory, self._settings
-        needed_at = moved_at = time.monotonic()
-        while memory.vote or (time.monotonic() - needed_at < _LINGER_S and settings.is_current):
+        while memory.vote or (time.monotonic() - self._needed_at < _LINGER_S and settings.is_current):
             if not memory.vote and self._is_open and time.monotonic() - self._looked_at > _LOOK_S:
                 await self._look_again()
             notices = self._board.notices
             self._note_outcomes(notices)
             if memory.vote:
                 await self._keep_vote(notices)
-                needed_at = moved_at = time.monotonic()
             elif self._is_open and (ticket := turns.ticket_to_vote_for(notices, self._opening.ended)):
                 await self._vote(ticket, notices)
             elif self._is_open:
                 await self._judge(notices)
                 is_needed = any(n.is_open and (n.due or n.is_looking or n.vote) for n in notices.values())
-                if is_needed and time.monotonic() - moved_at < _PATIENCE_S:
-                    needed_at = time.monotonic()
+                if is_needed and time.monotonic() - self._moved_at < _PATIENCE_S:
+                    self._needed_at = time.monotonic()
             memory.save(settings.layout)
             await asyncio.sleep(BEAT_S / 2)
 
@@ -215,6 +215,8 @@ class Round:
         self._memory.vote, self._memory.step, self._memory.turn = "", "", None
         self._memory.save(self._settings.layout)
         self._looked_at = -_LOOK_S
+        # However long the turn took, the voters must hear that it has ended. Else they report a silent host.
+        self._moved_at = self._needed_at = time.monotonic()
         await self._unlock()
 
     async def _keep_vote(self, notices: Notices) -> None:

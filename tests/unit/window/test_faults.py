@@ -4,7 +4,7 @@ import random
 from pathlib import Path
 
 import pytest
-from tests.unit.window.host import FIX
+from tests.unit.window.host import FIX, OLD
 from tests.unit.window.world import simulated
 
 STEPS = ("ask", "install", "restart", "reboot", "finish")
@@ -78,3 +78,16 @@ def test_a_fault_at_each_step(tmp_path, step, fault):
 def test_more_drawn_faults(tmp_path, seed):
     draw = random.Random(seed)
     play(tmp_path, draw.choice(STEPS), draw.choice([*FAULTS]), draw.choice(["holder", "voter"]), seed)
+
+
+@pytest.mark.parametrize(("broken", "title"), [({FIX}, "was stopped"), (set(), "has updated a, b, c")])
+def test_the_voters_hear_the_end_of_a_long_turn(tmp_path, broken, title):
+    with simulated(tmp_path) as world:
+        world.set_all(offered=(FIX, OLD), install_s=200)
+        world.broken = broken
+        world.run(until=lambda: world.holder_in("install"))
+        holder = world.holder_in("install")
+        ticket = holder.memory.vote
+        world.run(until=lambda: holder.memory.vote != ticket)
+        world.run(5, until=lambda: all(host.memory.vote != ticket for host in world.hosts))
+        assert title in world.message()
