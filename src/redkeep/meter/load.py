@@ -218,7 +218,9 @@ async def connect(access: AppAccess) -> Any:
     no_retry = Retry(NoBackoff(), 0)
     if access.mode == "cluster":
         nodes = [ClusterNode(h, p) for h, p in access.servers]
-        return RedisCluster(startup_nodes=nodes, retry=no_retry, **common)
+        # To parse the server's table of commands takes long. Within the time limit of a write, several streams on a
+        # busy computer would end each other's attempts for good.
+        return await RedisCluster(startup_nodes=nodes, retry=no_retry, **common).initialize()
     if access.mode == "sentinel":
         sentinel: Any = Sentinel(
             list(access.sentinels), sentinel_kwargs=dict(common), **common, retry=no_retry

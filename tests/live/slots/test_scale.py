@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from redis import Redis
 
+from redkeep.meter.load import connect
 from tests.cli import Redkeep, delete_removed_data
 from tests.ports import free_block
 from tests.writing import access_of, writing
@@ -99,6 +100,14 @@ def test_adding_and_removing_a_shard_loses_no_write(cluster: ScalingSite) -> Non
     assert len(removed) == 2
     assert len(cluster.member_addresses()) == 6
     assert sorted(n["slots"] for n in cluster.nodes("primary").values()) == [5461, 5461, 5462]
+
+
+async def test_the_writers_know_the_cluster_before_their_first_write(cluster: ScalingSite) -> None:
+    client = await connect(access_of(cluster.run))
+    try:
+        assert len(client.get_primaries()) == 3
+    finally:
+        await client.aclose()
 
 
 def test_adding_and_removing_replicas_keeps_a_promoted_replica(cluster: ScalingSite) -> None:
