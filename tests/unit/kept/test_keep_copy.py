@@ -11,6 +11,8 @@ from redkeep.hostscripts import invocation, script
 FILES = {"dump.rdb": "snapshot", INCR: "commands"}
 NO_LINKS = 'cp() { case $1 in -*l*) return 1 ;; esac; command cp "$@"; }; '
 
+SYNC_AFTER_THE_LOG = "aof_is_linked() { :; }; remember_position() { rm -r appendonlydir; }; "
+
 
 @table(
     ("before", "result"),
@@ -110,6 +112,7 @@ def test_without_a_log_the_manifest_tells_of_a_rewrite(number, incomplete, tmp_p
         ("new links", "", FILES, 0, False),
         ("no new links", "cp() { false; }; ", FILES, 1, True),
         ("a copy of a file that grows", NO_LINKS, FILES, 0, True),
+        ("a sync removes the files after the log was read", SYNC_AFTER_THE_LOG, FILES, 0, False),
         ("a copy of a snapshot", NO_LINKS, {"dump.rdb": ("new", 5)}, 0, False),
     ],
 )

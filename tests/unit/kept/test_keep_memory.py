@@ -127,7 +127,7 @@ def test_where_a_new_primary_has_left_our_history(tmp_path):
 
 
 def test_a_copy_of_a_snapshot_replaces_a_link_only_with_the_same_time(tmp_path):
-    check(tmp_path, "keep", "list_files; has_all_links", {f"{LINKS}/dump.rdb": ("x", 50)}, [
+    check(tmp_path, "keep", f"list_files; has_all_links {LINKS}", {f"{LINKS}/dump.rdb": ("x", 50)}, [
         ("the same", {"dump.rdb": ("x", 50)}, True),
         ("a newer snapshot", {"dump.rdb": ("x", 49)}, False),
         ("an older one", {"dump.rdb": ("x", 51)}, False),

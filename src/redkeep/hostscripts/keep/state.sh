@@ -74,22 +74,27 @@ list_files() {
     for file in dump.rdb $AOF_FILES; do [ ! -f "$file" ] || FILES+=("$file"); done
 }
 
-# has_all_links: true if kept/current/files has each of FILES. Where links fail, the copy of a snapshot is as good.
+# has_all_links FOLDER: true if it has each of FILES. Where links fail, the copy of a snapshot is as good.
 has_all_links() {
     local file link
     if [ ${#FILES[@]} = 0 ]; then return 0; fi
     for file in "${FILES[@]}"; do
-        link=kept/current/files/$file
+        link=$1/$file
         if [ "$file" -ef "$link" ]; then continue; fi
         if [[ $file != *.rdb || $file -nt $link || $file -ot $link ]]; then return 1; fi
     done
 }
 
-# link_files: links the data files into kept/current/next, unless kept/current/files has all of them already.
+# link_files: links the data files into kept/current/next, unless kept/current/files has all of them already. Sets
+# LINKS_OUTDATED at once: later, a file that a sync has replaced would look like one that was never linked.
 link_files() {
     if [ -e kept/current/next ]; then rm -rf kept/current/next; fi
     list_files
-    if ! has_all_links; then keep_copy kept/current/next "${FILES[@]}"; fi
+    LINKS_OUTDATED=''
+    if has_all_links kept/current/files; then return 0; fi
+    LINKS_OUTDATED=yes
+    keep_copy kept/current/next "${FILES[@]}" || return
+    if has_all_links kept/current/next; then LINKS_OUTDATED=''; fi
 }
 
 # use_new_links: drops the old links. Only after read_history has shown that the data was not replaced meanwhile.
@@ -98,7 +103,7 @@ use_new_links() {
     if [ -d kept/current/next ]; then
         if ! rm -rf kept/current/files || ! mv kept/current/next kept/current/files; then return 1; fi
     fi
-    if has_all_links; then K_OUTDATED=''; else K_OUTDATED=yes; fi
+    K_OUTDATED=$LINKS_OUTDATED
 }
 
 # newest_write: prints the time of the last change of the linked files.
