@@ -22,7 +22,7 @@ from redkeep.planning.compose import ComposeInputs, compose
 from redkeep.planning.desired import Desired
 from redkeep.planning.endpoint.proxies import allowing_proxies, old_server_of, with_proxies
 from redkeep.planning.engine.upgrade import retained_engines
-from redkeep.planning.hostfiles.acl import users_to_keep
+from redkeep.planning.hostfiles.aclchanges import users_to_keep
 from redkeep.planning.hostfiles.iptables import uses_iptables
 from redkeep.planning.identity import Identity, gains_sentinels, identities
 from redkeep.planning.memory.maxmemory import limit_until_spread, running_limit

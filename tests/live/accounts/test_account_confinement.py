@@ -15,7 +15,7 @@ from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.engine.commands import command_categories
 from redkeep.model.engine.versions import Capability, Engine
-from redkeep.planning.hostfiles import acl
+from redkeep.planning.hostfiles import acl, aclchanges
 from redkeep.planning.hostfiles.accountacl import account_users
 from tests.histories.resp import Connection, Login, Refused
 from tests.live.everykind.engines import BUILDS
@@ -269,4 +269,4 @@ def test_random_accounts_are_accepted_and_need_no_second_change(stage: Stage, mo
         (line,) = account_users(spec, stage.engine, secrets, sentinel=False)
         stage.admin.call("ACL", "SETUSER", *line.encode().decode("latin-1").split(" ")[1:])
         listed = [each.encode("latin-1").decode() for each in stage.admin.call("ACL", "LIST")]
-        assert not acl.acl_changes([line], listed, stage.engine), (account, listed)
+        assert not aclchanges.acl_changes([line], listed, stage.engine), (account, listed)

@@ -19,14 +19,8 @@ from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine.commands import command_categories as known_commands
 from redkeep.model.engine.versions import Capability, Engine
 from redkeep.model.topology import Address
-from redkeep.planning.hostfiles.acl import (
-    HELLO,
-    Secrets,
-    acl_changes,
-    aclfile,
-    sentinel_users,
-    server_users,
-)
+from redkeep.planning.hostfiles.acl import HELLO, Secrets, aclfile, sentinel_users, server_users
+from redkeep.planning.hostfiles.aclchanges import acl_changes
 from redkeep.planning.hostfiles.gate import gate_acl_rules
 from redkeep.planning.hostfiles.quoting import quote, redis_url
 from tests.live.servers import Binary, Server, available, free_port, running, until

@@ -9,14 +9,8 @@ import pytest
 
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine.versions import Engine, Version
-from redkeep.planning.hostfiles.acl import (
-    Secrets,
-    acl_changes,
-    aclfile,
-    sentinel_users,
-    server_users,
-    unmanaged_users,
-)
+from redkeep.planning.hostfiles.acl import Secrets, aclfile, sentinel_users, server_users
+from redkeep.planning.hostfiles.aclchanges import acl_changes, unmanaged_users
 
 SECRETS = Secrets("app-pw", "admin-pw", "replication-pw", "sentinel-pw", "gate-pw", "watch-pw")
 REDIS_60, REDIS_62 = Engine("redis", Version(6, 0, 20)), Engine("redis", Version(6, 2, 14))

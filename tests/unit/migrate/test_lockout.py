@@ -13,7 +13,7 @@ from redkeep.errors import NodeUnreachable, RefusedError
 from redkeep.hostscripts import invocation
 from redkeep.migrate.steps import lockout
 from redkeep.model.engine.versions import Engine, Version
-from redkeep.planning.hostfiles import acl
+from redkeep.planning.hostfiles import acl, aclchanges
 from redkeep.planning.migrate.facts import Facts
 from redkeep.planning.migrate.texts import status_of
 
@@ -104,15 +104,15 @@ def stored(rules):
 ])  # fmt: skip
 def test_apply_gives_a_hand_made_user_its_rights_back(listed, expected):
     engine = Engine("valkey", Version(9, 1))
-    (wanted,) = acl.unmanaged_users([listed])
-    assert not acl.acl_changes([wanted], [expected], engine)
-    (change,) = acl.acl_changes([wanted], [listed], engine)
+    (wanted,) = aclchanges.unmanaged_users([listed])
+    assert not aclchanges.acl_changes([wanted], [expected], engine)
+    (change,) = aclchanges.acl_changes([wanted], [listed], engine)
     assert change.split()[1:3] == ["reset", "on"]
 
 
 def test_the_end_of_a_lock_out_takes_no_right_away():
     listed = f"user default on nopass {stored('~* +@all')} %R~* +@all -@write"
-    assert not acl.revoked_rights("default", USERS, [listed], Engine("valkey", Version(9, 1)))
+    assert not aclchanges.revoked_rights("default", USERS, [listed], Engine("valkey", Version(9, 1)))
 
 
 @table(("locked_out", "listed", "expected"), [
@@ -122,4 +122,4 @@ def test_the_end_of_a_lock_out_takes_no_right_away():
 ])  # fmt: skip
 def test_apply_keeps_the_users_of_a_copy_closed(locked_out, listed, expected):
     node = Fake(acl=USERS[:1], locked_out=locked_out)
-    assert list(acl.user_changes(node, [listed], Engine("valkey", Version(9, 1)))) == expected
+    assert list(aclchanges.user_changes(node, [listed], Engine("valkey", Version(9, 1)))) == expected

@@ -14,7 +14,7 @@ from redkeep.model.advice import Run
 from redkeep.model.doctor.checkup import Checkup
 from redkeep.model.grouping import by_key
 from redkeep.planning.accounts.foreignusers import dangers
-from redkeep.planning.hostfiles.acl import unmanaged_users
+from redkeep.planning.hostfiles.aclchanges import unmanaged_users
 
 
 @rule("dangerous-user", "warning")

@@ -11,7 +11,8 @@ from redkeep.migrate.oldserver import optional
 from redkeep.migrate.sides import Sides
 from redkeep.model.deploymentfile.editing import Entry
 from redkeep.planning.accounts.rights import Rights
-from redkeep.planning.hostfiles.acl import APP, acl_changes, digest, is_account
+from redkeep.planning.hostfiles.acl import APP, digest, is_account
+from redkeep.planning.hostfiles.aclchanges import acl_changes
 from redkeep.planning.takeover.users import old_users
 from redkeep.wire import replies
 

@@ -20,7 +20,8 @@ from redkeep.planning.endpoint.proxies import proxy_changes
 from redkeep.planning.failover.switchover import is_primary
 from redkeep.planning.growth.tls import tls_changes
 from redkeep.planning.growth.tocluster import conversion_changes
-from redkeep.planning.hostfiles.acl import APP, needs_no_password, revoked_rights
+from redkeep.planning.hostfiles.acl import APP, needs_no_password
+from redkeep.planning.hostfiles.aclchanges import revoked_rights
 from redkeep.planning.hostfiles.redisconf import event_flags
 from redkeep.planning.identity import gains_sentinels, recorded_addresses
 from redkeep.planning.placement.removal import switchover_candidates

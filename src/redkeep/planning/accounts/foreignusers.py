@@ -12,7 +12,7 @@ from redkeep.model.grouping import by_key
 from redkeep.model.topology import Observed
 from redkeep.planning.accounts.rights import Rights
 from redkeep.planning.desired import Desired
-from redkeep.planning.hostfiles.acl import unmanaged_users
+from redkeep.planning.hostfiles.aclchanges import unmanaged_users
 
 #: Each of these gives a user all other rights, or control over the server.
 _ADMINISTRATION = frozenset(

@@ -23,10 +23,9 @@ from redkeep.planning.hostfiles.acl import (
     CLOSED_MARK,
     TESTER,
     account_role,
-    acl_changes,
     is_account,
-    removed_accounts,
 )
+from redkeep.planning.hostfiles.aclchanges import acl_changes, removed_accounts
 
 #: Commands that show the names of all keys, whatever the user's patterns are.
 _SHOW_NAMES = ("keys", "scan", "randomkey", "clusterscan", "cluster|getkeysinslot", "client|tracking")

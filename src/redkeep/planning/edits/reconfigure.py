@@ -17,7 +17,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.edits.heldback import until_rewritten, until_saved
 from redkeep.planning.edits.settings import PERSISTENCE, differing_settings
 from redkeep.planning.engine.upgrade import update_reason, upgrade_reason, with_package_steps
-from redkeep.planning.hostfiles.acl import removed_accounts, user_changes
+from redkeep.planning.hostfiles.aclchanges import removed_accounts, user_changes
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings
 from redkeep.planning.migrate.filesettings import persistence_of
 from redkeep.planning.modules.running import module_reason

@@ -22,7 +22,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.failover.quorum import MAX_PLAUSIBLE_EPOCH, ORDERED_EPOCHS, epoch_of, refusing_peers
 from redkeep.planning.failover.switchover import replica_to_promote
 from redkeep.planning.health.writewarnings import failed_saves
-from redkeep.planning.hostfiles.acl import user_changes
+from redkeep.planning.hostfiles.aclchanges import user_changes
 from redkeep.planning.hostfiles.redisconf import same_value, sentinel_settings
 from redkeep.planning.network.readdress import primary_by_roles, readdressed_hosts
 

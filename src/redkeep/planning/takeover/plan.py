@@ -34,7 +34,8 @@ from redkeep.model.topology import ClusterView, HostFacts, NodeView, Observed, U
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.engine.upgrade import check_upgrade
 from redkeep.planning.failover.switchover import PrimaryChange, is_primary, replicas_of, switchover_step
-from redkeep.planning.hostfiles.acl import APP, acl_changes, is_account, needs_no_password, unmanaged_users
+from redkeep.planning.hostfiles.acl import APP, is_account, needs_no_password
+from redkeep.planning.hostfiles.aclchanges import acl_changes, unmanaged_users
 from redkeep.planning.restarts.rolling import rolling_restart
 from redkeep.planning.takeover.differences import setting_differences
 from redkeep.planning.takeover.members import listens_on

@@ -13,7 +13,7 @@ from redkeep.planning.accounts.rights import locked_out_users
 from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.edits.settings import is_editable
-from redkeep.planning.hostfiles.acl import removed_accounts, user_changes
+from redkeep.planning.hostfiles.aclchanges import removed_accounts, user_changes
 from redkeep.planning.hostfiles.redisconf import creation_settings, setting_bytes
 from redkeep.run.context import Context
 from redkeep.run.edits.harm import Harm
