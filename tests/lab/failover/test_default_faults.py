@@ -5,6 +5,7 @@ REDKEEP_TEST_SEED draws other cases.
 
 import os
 import random
+import re
 import time
 
 import pytest
@@ -48,6 +49,13 @@ def judge(deployment):
             pause=3,
         )
     return seconds
+
+
+def fill_thin_link(deployment, primary):
+    """The replicas fall behind for 40 s. ``lab.network.limit(0)`` ends that."""
+    deployment.lab.network.limit_private_too()
+    deployment.lab.network.limit(2)
+    deployment.ask(primary, "SET", f"{{{TAG}}}bulk", os.urandom(10_000_000))
 
 
 def is_barred(deployment, node):
@@ -238,9 +246,7 @@ def test_a_primary_that_returns_prefers_its_disk_to_a_replica_that_was_behind(de
     deployment = deploy(shape, real_disks=True)
     lab, (primary, _) = deployment.lab, deployment.roles()
     lab.exec(host_of(primary), f"systemctl stop redkeep-{NAME}-keep.timer")  # its look could come by chance
-    lab.network.limit_private_too()
-    lab.network.limit(2)
-    deployment.ask(primary, "SET", f"{{{TAG}}}bulk", os.urandom(10_000_000))  # 40 s of that link
+    fill_thin_link(deployment, primary)
     time.sleep(LIMIT + 4)
     lab.power_cut(host_of(primary))
     lab.network.limit(0)
@@ -249,6 +255,20 @@ def test_a_primary_that_returns_prefers_its_disk_to_a_replica_that_was_behind(de
     deployment.end_outage(patience=120)
     assert not deployment.accepted
     assert judge(deployment) <= 2
+
+
+def test_promote_states_the_lag_of_a_replica_without_sentinels(deploy):
+    deployment = deploy("two")
+    lab, (primary, _) = deployment.lab, deployment.roles()
+    fill_thin_link(deployment, primary)
+    time.sleep(LIMIT + 12)
+    lab.power_cut(host_of(primary))
+    lab.network.limit(0)
+    began = time.time()
+    deployment.end_outage(patience=0)
+    assert judge(deployment) > LIMIT
+    stated = re.search(r"all writes up to (\d+) s ago", deployment.accepted[0])
+    assert int(stated[1]) >= began - min(deployment.lost().values())
 
 
 def test_a_primary_on_a_host_without_a_sentinel_stops_too(deploy):
@@ -281,10 +301,14 @@ def drawn_fault(draw, deployment, gone):
     host = draw.choice(primaries * 2 + running)
     kinds = ["power cut", "reboot", "power cut of all"]
     if len(running) > 1:
-        kinds += ["cut link", "cut link", "cut host"]
+        kinds += ["cut link", "cut link", "cut host"] + ["thin link"] * 2 * bool(primaries)
     if not gone and len(running) > 1:
         kinds += ["lost host", "lost host"]
     kind = draw.choice(kinds)
+    if kind == "thin link":
+        for primary in deployment.primaries():
+            fill_thin_link(deployment, primary)
+        return kind, lambda: lab.network.limit(0)
     if kind.startswith("cut"):
         others = [other for other in running if other != host]
         others = others if kind == "cut host" else [draw.choice(others)]
