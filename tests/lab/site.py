@@ -20,6 +20,9 @@ from tests.cli import Redkeep
 from . import Lab
 
 NAME = "shop"
+#: Ends a command that hangs. An apply that sets up two hosts and fills a shard needs 50 processor seconds. On a machine
+#: half as fast, and beside three other workers, it has taken over 280 s.
+_COMMAND_SECONDS = 500
 
 
 @dataclass
@@ -36,7 +39,9 @@ class Site:
         (home / ".ssh").mkdir(parents=True)
         shutil.copy(lab.ssh.config, home / ".ssh/config")
         shutil.copy(lab.ssh.known_hosts, home / ".ssh/known_hosts")
-        run = Redkeep(folder, network=lab.network_of(), environment={"HOME": str(home)}, timeout=280.0)
+        run = Redkeep(
+            folder, network=lab.network_of(), environment={"HOME": str(home)}, timeout=_COMMAND_SECONDS
+        )
         return cls(lab, run)
 
     def write(self, text: str, *, user: str = "root", only: Collection[str] = (), witness: str = "") -> None:
