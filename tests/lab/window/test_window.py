@@ -25,6 +25,7 @@ from .windows import (
     deployed,
     logs,
     make_all_due,
+    next_window,
     open_window,
     processes,
 )
@@ -65,12 +66,12 @@ def test_a_broken_package_stops_the_round_and_the_next_fix_is_installed(fresh_la
         publish(lab, HOSTS, FLAWED, BROKEN)
         before = processes(hosts)
         with writes(hosts.site):
-            open_window(hosts, text)
+            next_window(hosts, text, 1)
             (message,) = await_message(hosts)
             assert all(words in message for words in ("was stopped", "do not start", "went back")), message
             assert ({revision(lab, host) for host in HOSTS}, processes(hosts)) == ({FLAWED}, before)
             publish(lab, HOSTS, FIXED)
-            open_window(hosts, text, minutes=90)
+            next_window(hosts, text, 2)
             (message,) = await_message(hosts)
         assert message.startswith(f"{NAME}: the window has updated a11, a12, a13\n"), message + logs(hosts)
         assert {revision(lab, host) for host in HOSTS} == {FIXED}
