@@ -12,7 +12,6 @@ from tests.clients.stage import VARIANTS, Mode, staged
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
 
-@pytest.mark.hosts
 def test_redis_py_readers_leave_a_frozen_host(tmp_path: Path) -> None:
     with (
         staged("sentinel", tmp_path) as stage,

@@ -21,7 +21,6 @@ def traces(shop):
     return "".join(shop.on_all(search)).split()
 
 
-@pytest.mark.hosts
 def test_one_message_and_one_recovery_although_a_host_cannot_send(fresh_lab, tmp_path):
     lab = fresh_lab(HOSTS)
     with alerted(lab, tmp_path) as shop:
@@ -156,7 +155,6 @@ def test_a_host_that_can_send_again_says_so(fresh_lab, tmp_path):
         assert look() == []
 
 
-@pytest.mark.hosts
 def test_apply_asks_for_what_is_missing(fresh_lab, tmp_path):
     lab = fresh_lab(["a11"])
     with alerted(lab, tmp_path) as shop, s3_server(lab, tmp_path):

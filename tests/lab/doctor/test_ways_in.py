@@ -72,7 +72,6 @@ def test_a_server_on_loopback_is_examined_over_ssh_and_stays_on_loopback(old):
     assert "reached-by-ssh" not in findings(run("check", host.public, *ssh, "--json", env=ENV))
 
 
-@pytest.mark.hosts
 def test_a_server_without_a_port_keeps_its_socket_and_its_users(old):
     run, host = old.site.run, old.lab["a11"]
     old.lab.exec("a11", "usermod -aG redis www-data")

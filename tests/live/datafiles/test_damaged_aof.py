@@ -281,7 +281,6 @@ def test_restarts_and_crashes_while_the_disk_is_full(tmp_path):
         subprocess.run(["umount", "--lazy", disk], check=True)
 
 
-@pytest.mark.hosts
 def test_servers_that_cannot_save_are_not_said_to_refuse_the_sentinels(tmp_path):
     with deployed(tmp_path, VALKEY, "sentinel", 2, "replicas: 1\npersistence: rdb\n") as site:
         sentinels = [site.admin(port) for port in site.sentinels]
