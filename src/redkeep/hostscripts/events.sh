@@ -4,6 +4,7 @@
 # when no gate runs any more, so in a healthy deployment it ends at once.
 #
 # events always: for a host without a Sentinel, whose timer is the only source of events.
+# events notes: only notes offsets. In standalone mode, nothing elects a replica.
 # events --level N: true if that replica has all that its primary has. It costs a fraction of a gate's look.
 # events --reached N: notes the offset of that primary (gate/reached.sh).
 #
@@ -134,6 +135,12 @@ NODES=()
 for node in "$BASE"/[0-9]*; do
     if [[ -e $node/conf/gate.env && -e $node/data/start.conf && ! -e $node/moving ]]; then NODES+=("$node"); fi
 done
+if [ "${1-}" = notes ]; then
+    read_uptime
+    start_notes
+    wait
+    exit 0
+fi
 for_all=${1:+compare}
 exec 3<> <(:) # nothing is ever written to it, so `read` sleeps without a process
 while :; do

@@ -29,7 +29,7 @@ from redkeep.planning.growth.forms import is_frozen, starts_plain
 from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.accountacl import account_users
 from redkeep.planning.hostfiles.alerts import LookSettings, alerts_settings
-from redkeep.planning.hostfiles.events import event_units, is_watched
+from redkeep.planning.hostfiles.events import event_units, has_events, is_watched
 from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.haproxy import proxy_user
 from redkeep.planning.hostfiles.layout import Layout
@@ -314,8 +314,7 @@ def _timer_files(inputs: ComposeInputs, host: str) -> Iterator[RemoteFile]:
         else layout.node(node.ports[0], sentinel=True)
         for node in inputs.all_nodes.on(host)
     ]
-    has_events = is_watched(spec) and not all(node.sentinel for node in nodes)
-    texts = units.keep_units(layout, system, alerts=spec.hosts_alert, events=has_events)
+    texts = units.keep_units(layout, system, alerts=spec.hosts_alert, events=has_events(spec, nodes))
     yield RemoteFile(layout.events_script, script("events").encode(), 0o755)
     yield RemoteFile(layout.notify_script, script("notify").encode(), 0o755)
     for path, text in (texts | event_units(spec, layout, nodes, system)).items():

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from tests.bash import info
+from tests.unit.planning.simulate import bare, desired_of
 from tests.unit.replication.test_replication import setup_of
 
 from redkeep.hostscripts import script
@@ -147,3 +148,32 @@ def test_a_host_without_events_looks_often(mode, kinds, paths, seconds):
     assert units[layout.events_path_file].count("/data/") == paths
     assert f"OnUnitInactiveSec={seconds}\n" in units[layout.events_timer_file]
     assert (" always\n" in units[layout.events_service_file]) == (seconds == 2)
+    assert (" notes\n" in units[layout.events_service_file]) == (mode == "standalone")
+
+
+@pytest.mark.parametrize(
+    ("mode", "keys", "is_started"),
+    [
+        ("standalone", {}, True),
+        ("sentinel", {}, True),
+        ("cluster", {}, True),
+        ("standalone", {"replicas": 0}, False),
+        ("sentinel", {"eviction": "allkeys-lru"}, False),
+    ],
+)
+def test_the_timer_runs_wherever_a_replica_can_fall_behind(mode, keys, is_started):
+    setup = setup_of(mode, **keys)
+    desired = desired_of(setup, bare(setup))
+    for host in (desired.hosts[node.host] for node in desired.servers):
+        (timer,) = (file for file in host.files if file.path == host.layout.keep_timer_file)
+        assert (host.layout.events_timer.encode() in timer.content) == is_started
+
+
+def test_a_standalone_host_only_notes_offsets(look, replica, tmp_path):
+    replica({}, {"role": "master", "master_repl_offset": 500, "aof_enabled": 1, "aof_buffer_length": 0})
+    data = tmp_path / "6380/data"
+    (data / "gate.followed").unlink()
+    (data / "appendonly.aof").write_text("x")
+    (data / "server.log").write_text("* Connection with master lost.\n")
+    assert look("notes") == []
+    assert (data / "gate.reached").read_text().startswith("a 500 ")

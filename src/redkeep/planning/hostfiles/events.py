@@ -22,6 +22,11 @@ def _can_fall_behind(spec: Spec) -> bool:
     return bool(spec.replicas) and not spec.is_cache and not spec.is_local
 
 
+def has_events(spec: Spec, nodes: Sequence[NodePaths]) -> bool:
+    """Whether a host with these nodes runs the units. In standalone mode, they only note the primary's offset."""
+    return _can_fall_behind(spec) and not all(node.sentinel for node in nodes)
+
+
 def tick_seconds(spec: Spec) -> int:
     """How often a host compares its replica with the primary, or notes its primary's offset.
 
@@ -37,10 +42,11 @@ def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: 
     only_timer = bool(servers) and spec.mode == "sentinel" and not sentinels
     if only_timer:
         seconds = _WITHOUT_SENTINEL_SECONDS
-    elif _can_fall_behind(spec) and not all(node.sentinel for node in nodes):
+    elif has_events(spec, nodes):
         seconds = tick_seconds(spec)
     else:
         seconds = _WITHOUT_SERVER_SECONDS
+    argument = " notes" if spec.mode == "standalone" else " always" * only_timer
     watches = [f"PathExists={node.data}/event\n" for node in sentinels]
     watches += [f"PathModified={node.data}/server.log\n" for node in servers]
     if not watches:  # a path unit needs one
@@ -56,7 +62,7 @@ def event_units(spec: Spec, layout: Layout, nodes: Sequence[NodePaths], system: 
             f"{head}\n[Timer]\nOnActiveSec={seconds}\nOnUnitInactiveSec={seconds}\nAccuracySec=100ms\n"
         ),
         layout.events_service_file: (
-            f"{head}{options}ExecStart={LAUNCHER} {layout.events_script}{' always' * only_timer}\n"
+            f"{head}{options}ExecStart={LAUNCHER} {layout.events_script}{argument}\n"
             "SyslogIdentifier=gate\nOOMScoreAdjust=-500\n"
         ),
     }
