@@ -128,3 +128,10 @@ def test_a_look_that_cannot_record_says_so_until_it_can(tmp_path):
     assert (mark.exists(), contents(tmp_path / LINKS)) == (True, {INCR: "old"})
     assert keep(tmp_path, "look", OWN=own(), K_LOG="0,0", **PRIMARY)[0] == 0
     assert (mark.exists(), len(list(tmp_path.glob(f"kept/[0-9]*/{INCR}")))) == (False, 1)
+
+
+@table(("position", "synced"), [("new lines", "0,0", "server.log"), ("the first look", "", "server.log")])
+def test_the_log_is_on_the_disk_as_far_as_it_was_read(position, synced, tmp_path):
+    """After a power cut, a shorter log would count as rotated, and its old events as new."""
+    code = 'sync() { echo "$*"; }; read_history; read_history'
+    assert keep(tmp_path, code, {"server.log": "a line\n"}, K_LOG=position, **PRIMARY) == (0, synced)

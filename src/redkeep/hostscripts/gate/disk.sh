@@ -182,7 +182,7 @@ shut_down_cleanly() {
     local size
     if ! size=$(stat -c %s server.log 2>/dev/null) || [ "$size" = "$1" ]; then return 1; fi
     if [ "$size" -lt "$1" ] && [ ! server.log -nt gate.boot ]; then return 1; fi
-    [[ $(tail -n 1 server.log) == *"ready to exit, bye bye"* ]]
+    [[ $(tail -n 1 server.log | tr -d '\0') == *"ready to exit, bye bye"* ]]
 }
 
 # forget_position: makes a replica that has skipped writes start with a full sync. During an upgrade, the former primary

@@ -131,6 +131,9 @@ read_history() {
     local position start=0 line id='([0-9a-f]{40})' primary='(MASTER|PRIMARY|[Mm]aster|[Pp]rimary)'
     EVENTS=0
     position=$(stat -c %i,%s server.log 2>/dev/null) || { K_LOG=0,0 && return; }
+    if [ "$K_LOG" = "$position" ]; then return 0; fi
+    # If a power cut left the log shorter than K_LOG, it would count as rotated, and its old events as new.
+    sync server.log 2>/dev/null
     [ "${K_LOG:=$position}" != "$position" ] || return 0
     [ "${K_LOG%,*}" != "${position%,*}" ] || ! is_number "${K_LOG#*,}" || start=${K_LOG#*,}
     [ "$start" -le "${position#*,}" ] || start=0
