@@ -209,7 +209,7 @@ def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> No
         assert (with_prefix["compared"], client.get("[old]key:7")) == (11, b"plain text 7")
         assert client.delete(*(f"[old]key:{i}" for i in range(KEYS))) == 11
         site.run("restore", backup_id, "--keys", "key:7*", "--out", "some.rdb").ok()
-        site.run("restore", backup_id, "--out", "some.rdb").error(2, "the file exists")
+        site.run("restore", backup_id, "--out", "some.rdb").error(2, "would overwrite an existing file")
         assert client.get("key:7") == b"changed"
         site.run("rescue", "redis", "some.rdb", "--into", "redkeep.yaml", "--replace").ok()
         assert client.get("key:7") == b"plain text 7"
