@@ -98,7 +98,9 @@ def test_restarted_replica_of_a_cluster_is_promoted_by_one_command(deploy: Deplo
     advice = advised(site, f"redkeep promote local:{new}")
     assert f"has {keys} keys" in advice
     assert f"Writes that only local:{old} has are then missing" in advice
-    site.run("promote", f"local:{new}").error(4)  # not confirmed
+    site.run("promote", f"local:{new}").error(
+        4, "confirmation needed", f"has {keys} keys", "run it with --yes"
+    )
     assert site.run("promote", f"local:{new}", "--yes", "--json").ok().json["replaced"] == f"local:{old}"
     assert site.admin(new).dbsize() == keys
     assert "nothing to do" in site.run("promote", f"local:{new}", "--yes").ok().stdout

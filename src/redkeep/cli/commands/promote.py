@@ -45,7 +45,7 @@ def promote(
             spec, file, node, store=Store(look, fetch, stage), approve=approve, emit=emit
         ),
         yes=yes,
-        applications_ready=yes,
+        applications_ready=True,
     )
     show(
         result,
