@@ -85,7 +85,7 @@ def test_applications_write_after_promote_and_when_the_hosts_return(
     for host in gone:
         lab.network.heal_pair(host, HOST)
     until(lambda: leads_to(site) in gone, seconds=120, what="the failover")
-    write(site)
+    eventually(lambda: write(site), 30)  # in the moment of the change, a write can still be refused
 
 
 def test_the_last_host_has_the_primary_and_the_proxy_cannot_be_reached(
